@@ -155,7 +155,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## lint and test; run this before pushing
 
 .PHONY: integration
-integration: test-cluster packages image installs dependency workers kubernetes recipes openapi model stores java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
+integration: test-cluster packages image installs dependency workers kubernetes recipes openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 	FULL=1 $(MAKE) python typescript
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
@@ -240,6 +240,14 @@ elsewhere: ## type-check for macOS and Windows
 .PHONY: python
 python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
 	client/python/check.sh $(TOOLS)/python-client $(CURDIR)/distlock
+
+PYTHON_DRIVERS := aiosqlite asyncpg django pg8000 'psycopg[binary]' psycopg2-binary sqlalchemy
+
+.PHONY: python-integration
+python-integration: ## test the Python SQL guards with asyncpg, psycopg, pg8000, Django and SQLAlchemy (needs postgresql, pgbouncer, python3-venv)
+	test -x $(TOOLS)/python-drivers/bin/pytest || { python3 -m venv $(TOOLS)/python-drivers && $(TOOLS)/python-drivers/bin/pip install -q --no-compile grpcio protobuf pytest $(PYTHON_DRIVERS); }
+	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/stores && PYTHON_WITH_DRIVERS=$(TOOLS)/python-drivers/bin/python $(GO) test -vet=off -count=1 -timeout 5m -v -run '^TestPythonDrivers$$' .
 
 .PHONY: typescript
 typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server)

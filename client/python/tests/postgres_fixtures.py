@@ -1,7 +1,7 @@
 """Fixtures for the PostgreSQL tests.
 
 POSTGRES_DSN names a database, and POSTGRES_FUNCTIONS is the output of 'distlock fence sql' for the
-table the_schema.floors.
+table the_schema.floors. DISTLOCK_ENDPOINTS names a distlock server.
 """
 
 import os

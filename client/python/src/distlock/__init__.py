@@ -1,6 +1,7 @@
 """distlock: locks with leases and fencing tokens."""
 
 from .aio import AsyncClient, AsyncHeldLock, AsyncLease, AsyncLockRequest
+from .asyncsqlguard import AsyncPostgresGuard
 from .client import Client, HeldLock, Lease, LockRequest
 from .errors import (
     ClosedError,
@@ -45,6 +46,7 @@ __all__ = [
     "AsyncHeldLock",
     "AsyncLease",
     "AsyncLockRequest",
+    "AsyncPostgresGuard",
     "Client",
     "ClosedError",
     "DeadlockError",

@@ -203,6 +203,14 @@ func TestPythonGuardWithFunctions(t *testing.T) {
 	pytestPostgres(t, "/usr/bin/python3", "postgres_functions.py")
 }
 
+func TestPythonDrivers(t *testing.T) {
+	interpreter := os.Getenv("PYTHON_WITH_DRIVERS")
+	if interpreter == "" {
+		t.Skip("needs packages from pip; run make python-integration")
+	}
+	pytestPostgres(t, interpreter, "postgres_drivers.py", "postgres_async.py")
+}
+
 // TestPythonSQLiteGuard checks that Go and Python can share an account in one SQLite file.
 func TestPythonSQLiteGuard(t *testing.T) {
 	const account = "account/1"

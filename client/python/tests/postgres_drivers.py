@@ -1,0 +1,150 @@
+"""Tests that the SQL guards either work or fail before the caller's first statement.
+
+'make python-integration' runs it with the variables that postgres_fixtures.py describes.
+"""
+
+import asyncio
+import contextlib
+import pathlib
+import sqlite3
+import urllib.parse
+from typing import Any, Callable, Iterator
+
+import aiosqlite
+import django
+import psycopg
+import pytest
+import sqlalchemy
+from django.conf import settings
+from django.db import connections, transaction
+from postgres_fixtures import DSN, Database, Pass, database  # noqa: F401
+
+import distlock
+
+URL = urllib.parse.urlsplit(DSN)
+settings.configure(DATABASES={
+    "default": {"ENGINE": "django.db.backends.postgresql", "NAME": URL.path[1:], "HOST": URL.hostname, "PORT": URL.port, "USER": URL.username},
+    "sqlite": {"ENGINE": "django.db.backends.sqlite3"},
+})  # fmt: skip
+django.setup()
+
+drivers = pytest.mark.parametrize("driver", ["psycopg2", "psycopg", "pg8000"])
+pytestmark = pytest.mark.filterwarnings("error:DB-API extension")
+
+
+@pytest.fixture(autouse=True)
+def new_django_connections() -> Iterator[None]:
+    yield
+    for alias in connections:
+        connections[alias].close()
+        del connections[alias]
+
+
+@pytest.fixture(params=["functions", "table only"])
+def unprotected(request: pytest.FixtureRequest, database: Database) -> Database:
+    """Returns a database in which nothing but the guard stops a write."""
+    database.execute("SELECT {schema}.distlock_unprotect('{schema}.writes')")
+    if request.param == "table only":
+        database.execute("DROP FUNCTION {schema}.distlock_guard")
+    return database
+
+
+def engine(driver: str, **options: Any) -> Any:
+    arguments = {"prepare_threshold": None} if driver == "psycopg" else {}  # for the pooler
+    return sqlalchemy.create_engine(DSN.replace("postgres:", f"postgresql+{driver}:", 1), connect_args=arguments, poolclass=sqlalchemy.NullPool, **options)
+
+
+def write(guard: Any, connection: Any, statement: str, token: int = 7) -> None:
+    with guard.write(connection, Pass(token), "job") as cursor:
+        cursor.execute(statement)
+
+
+def admit(guard: Any, connection: Any, statement: str) -> None:
+    cursor = connection.cursor()
+    admission = guard.admit(cursor, Pass(7), "job")
+    cursor.execute(statement)
+    admission.confirm()
+
+
+@drivers
+@pytest.mark.parametrize("wrapped", [True, False])
+def test_raw_connections(unprotected: Database, driver: str, wrapped: bool) -> None:
+    guard = unprotected.guard
+    with contextlib.closing(engine(driver, isolation_level="AUTOCOMMIT").raw_connection()) as raw:
+        if wrapped:
+            raw.autocommit = False  # a common mistake: this does not reach the driver
+        for way in write, admit:
+            with pytest.raises(distlock.InvalidError):
+                way(guard, raw if wrapped else raw.driver_connection, unprotected.insert(1))
+    with contextlib.closing(engine(driver).raw_connection()) as raw:
+        connection = raw if wrapped else raw.driver_connection
+        write(guard, connection, unprotected.insert(2))
+        admit(guard, connection, unprotected.insert(3))
+        connection.commit()
+        with pytest.raises(distlock.StaleError):
+            write(guard, connection, unprotected.insert(4), token=6)
+    assert unprotected.tokens() == [2, 3]
+
+
+@pytest.mark.parametrize("way", [write, admit])
+def test_django_before_its_first_query(unprotected: Database, way: Callable[..., None]) -> None:
+    with pytest.raises(distlock.InvalidError, match="autocommit mode|no transaction"):
+        way(unprotected.guard, connections["default"], unprotected.insert(1))
+    assert unprotected.tokens() == []
+
+
+@pytest.mark.parametrize("library", ["django", "psycopg"])
+def test_block_that_owns_the_transaction(unprotected: Database, library: str) -> None:
+    """The caller catches the guard's errors, so the block commits."""
+    connection: Any = connections["default"] if library == "django" else psycopg.connect(DSN, prepare_threshold=None)
+    with contextlib.closing(connection), transaction.atomic() if library == "django" else connection.transaction():
+        admit(unprotected.guard, connection, unprotected.insert(1))
+        with pytest.raises(distlock.InvalidError, match="call admit"):
+            write(unprotected.guard, connection, unprotected.insert(2))
+        with pytest.raises(distlock.InvalidError, match="pass a cursor"):
+            distlock.PostgresColumn(unprotected.table, "token").raise_floor(connection, Pass(7), "job", 1)
+    assert unprotected.execute("SELECT token + fence FROM {schema}.writes") == [1]
+
+
+def test_django_with_sqlite(tmp_path: pathlib.Path) -> None:
+    guard, connection, insert = distlock.SqliteGuard(), connections["sqlite"], "INSERT INTO writes VALUES (1)"
+    connection.settings_dict["NAME"] = tmp_path / "bank"
+    with contextlib.closing(sqlite3.connect(tmp_path / "bank")) as observer:
+        observer.executescript(guard.schema + "; CREATE TABLE writes (token INTEGER)")
+        for way in write, admit:
+            with pytest.raises(distlock.InvalidError):
+                way(guard, connection, insert)
+        with transaction.atomic("sqlite"):
+            with pytest.raises(distlock.InvalidError, match="call admit"):
+                write(guard, connection, insert)
+            admit(guard, connection, insert)
+        with contextlib.closing(sqlalchemy.create_engine(f"sqlite:///{tmp_path}/bank").raw_connection()) as raw:
+            write(guard, raw, insert)
+        assert observer.execute("SELECT COUNT(*) FROM writes").fetchone() == (2,)
+
+
+def test_sqlite_rejects_an_asynchronous_connection() -> None:
+    async def main() -> None:
+        async with aiosqlite.connect(":memory:") as connection:
+            with pytest.raises(distlock.InvalidError, match="use a sqlite3 connection"):
+                write(distlock.SqliteGuard(), connection, "SELECT 1")
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("library", ["django", "psycopg2", "psycopg", "pg8000"])
+def test_error_from_an_orm(database: Database, library: str) -> None:
+    def failure(statement: str) -> Any:
+        with pytest.raises(Exception) as failed:
+            if library == "django":
+                connections["default"].cursor().execute(statement)
+            else:
+                with engine(library).begin() as connection:
+                    connection.exec_driver_sql(statement)
+        return distlock.error_from(failed.value)
+
+    name = 'é "job"'
+    database.execute(f"SELECT {database.schema}.distlock_admit('{name}', 7, 7)")
+    stale = failure(f"SELECT {database.schema}.distlock_admit('{name}', 6, 6)")
+    assert (type(stale), stale.resource, stale.token, stale.stored) == (distlock.StaleError, name, 6, 7)
+    assert failure(database.insert(1)).reason == "NO_PASS"
