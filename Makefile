@@ -136,6 +136,11 @@ dependency: ## install the Go and Python clients as another project would, and a
 recipes: ## test docs/recipes.md with the real tools, installed in your cache directory (needs curl, default-jre-headless, maven, python3-venv and micromamba)
 	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
 
+.PHONY: orms
+orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
+	cd internal/test/suite/orms && $(GO) mod tidy # pick up the main module's requirements
+	cd internal/test/suite/orms && $(GO) vet . && $(GO) test -vet=off -count=1 -timeout 15m .
+
 MCP_SDK := mcp==2.4.1
 
 .PHONY: mcp
@@ -155,7 +160,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## lint and test; run this before pushing
 
 .PHONY: integration
-integration: test-cluster packages image installs dependency workers kubernetes recipes openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
+integration: test-cluster packages image installs dependency workers kubernetes recipes orms openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
 	FULL=1 $(MAKE) python typescript
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.

@@ -9,7 +9,7 @@ updates:
       go: {patterns: ["*"]} # one pull request, because most modules build against the main one
 
   - package-ecosystem: npm
-    directories: ["/client/typescript", "/docs/examples/*"]
+    directories: ["/client/typescript", "/docs/examples/*", "/internal/test/**/orms/testdata/tools"]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     groups:
@@ -19,7 +19,7 @@ updates:
         update-types: ["version-update:semver-major"]
 
   - package-ecosystem: pip
-    directories: ["/client/python", "/internal/test/**/recipes/tools"]
+    directories: ["/client/python", "/internal/test/**/recipes/tools", "/internal/test/**/orms/testdata/tools"]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     versioning-strategy: increase-if-necessary # the client keeps supporting old gRPC and protobuf releases
@@ -27,7 +27,7 @@ updates:
       pip: {patterns: ["*"]}
 
   - package-ecosystem: maven
-    directories: ["/client/java", "/client/java/consumer", "/internal/test/**/recipes/tools"]
+    directories: ["/client/java", "/client/java/consumer", "/internal/test/**/recipes/tools", "/internal/test/**/orms/testdata/tools"]
     schedule: {interval: monthly}
     commit-message: {prefix: deps}
     groups:

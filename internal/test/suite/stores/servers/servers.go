@@ -16,6 +16,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -112,7 +113,8 @@ func Postgres(durable Durable) (*Server, error) {
 }
 
 // PgBouncer starts a pooler in transaction mode in front of a PostgreSQL server. It keeps at most poolSize connections.
-func PgBouncer(postgres *Server, poolSize int) (*Server, error) {
+// Each setting is a further line of its configuration.
+func PgBouncer(postgres *Server, poolSize int, settings ...string) (*Server, error) {
 	pgbouncer, err := find("pgbouncer", "pgbouncer", "/usr/sbin/pgbouncer")
 	if err != nil {
 		return nil, err
@@ -127,7 +129,8 @@ func PgBouncer(postgres *Server, poolSize int) (*Server, error) {
 	}
 	return start(postgres.as, dir, func(port string) ([]string, string) {
 		config := filepath.Join(dir, "pgbouncer.ini")
-		_ = os.WriteFile(config, fmt.Appendf(nil, pgbouncerConfig, target.Port(), port, poolSize), 0o644) // pgbouncer reports a missing file
+		text := fmt.Sprintf(pgbouncerConfig, target.Port(), port, poolSize) + strings.Join(settings, "\n")
+		_ = os.WriteFile(config, []byte(text), 0o644) // pgbouncer reports a missing file
 		// Prepared statements do not survive transaction pooling.
 		return []string{pgbouncer, config}, "postgres://test@127.0.0.1:" + port + "/postgres?sslmode=disable&default_query_exec_mode=exec"
 	}, pingSQL("pgx"))

@@ -1,0 +1,18 @@
+#!/bin/sh
+# Builds the programs in the working directory, with this checkout's clients.
+set -eu
+repository=$1 tools=$2 work=$PWD
+
+for program in gorm pgx; do
+	go build -C "$repository/internal/test/suite/orms" -o "$work/$program/program" "$work/$program/main.go"
+done
+
+mkdir -p node_modules/@distlock
+ln -s "$tools"/node_modules/* node_modules
+ln -s "$repository/client/typescript" node_modules/@distlock/client
+(cd "$repository/client/typescript" && node build.mjs)
+# Generating a client needs no schema engine. These variables disable its download and the update check.
+PRISMA_SCHEMA_ENGINE_BINARY=/bin/false CHECKPOINT_DISABLE=1 "$tools/node_modules/.bin/prisma" generate
+"$tools/node_modules/.bin/tsc" --strict --skipLibCheck --target es2022 --module nodenext --lib esnext prisma.mts drizzle.mts
+
+javac -d classes -cp "$tools/jars/*" -sourcepath "$repository/client/java/core/src/main/java" Spring.java

@@ -1,0 +1,1 @@
+INSERT INTO payments (amount) VALUES (50);
