@@ -29,6 +29,8 @@
         <includes>
           <include>postgresql_schema.sql</include>
           <include>postgresql_admit.sql</include>
+          <include>postgresql_signature.sql</include>
+          <include>postgresql_guard.sql</include>
           <include>postgresql_confirm.sql</include>
         </includes>
       </resource>

@@ -1,16 +1,27 @@
 import { createHash, randomBytes } from "node:crypto";
 import admitSql from "../../../../fence/sqlfence/postgresql_admit.sql";
 import confirmSql from "../../../../fence/sqlfence/postgresql_confirm.sql";
+import guardSql from "../../../../fence/sqlfence/postgresql_guard.sql";
 import schemaSql from "../../../../fence/sqlfence/postgresql_schema.sql";
+import signatureSql from "../../../../fence/sqlfence/postgresql_signature.sql";
 import { DistlockError, invalid, StaleError } from "../errors.js";
 import * as validate from "../validate.js";
-import { type PassHolder, validPass } from "./pass.js";
+import { type Pass, type PassHolder, validPass } from "./pass.js";
+import { errorFrom, hasSqlState } from "./sqlstate.js";
 
 const IDENTIFIER = String.raw`(?:[A-Za-z_]\w*|"(?:[^"\0]|"")+")`;
+
+/** The SQLSTATE of a call to distlock's functions after they were dropped. */
+const UNDEFINED_FUNCTION = "42883";
 
 /** One connection of the pg package: a Client, or the result of Pool.connect. */
 export interface PostgresClient {
   query(config: { text: string; values: string[]; rowMode: "array" }): Promise<{ rows: unknown[][] }>;
+}
+
+interface NamedPass extends Pass {
+  name: string;
+  id: Buffer;
 }
 
 /** The result of admit, which is valid for one transaction. */
@@ -19,38 +30,63 @@ export interface Admission {
   confirm(): Promise<void>;
 }
 
-/** Guards PostgreSQL transactions with a table of floors, which it shares with the Go and Python guards. */
+/**
+ * Guards PostgreSQL transactions with a table of floors, which it shares with the guards of the other languages.
+ *
+ * With the functions from `distlock fence sql`, it also writes to protected tables, and ends the session of a frozen
+ * predecessor. It remembers that it has seen them, so do not share it between a database that has them and one that does not.
+ */
 export class PostgresGuard {
   /** The statement that creates the table, for your migrations. */
   readonly schema: string;
   readonly #admit: string;
+  readonly #guard: string;
+  readonly #signature: string;
+  #hasFunctions = false;
 
   /** `table` uses SQL syntax, and its schema defaults to public. */
   constructor(table = "distlock_fence") {
-    const match = new RegExp(`^(${IDENTIFIER}\\.)?${IDENTIFIER}$`).exec(validate.text("table", table));
+    const match = new RegExp(`^(?:(${IDENTIFIER})\\.)?${IDENTIFIER}$`).exec(validate.text("table", table));
     if (!match) throw invalid("table", `must be a table name, quoted as in SQL; got ${JSON.stringify(table)}`);
     const qualified = match[1] ? table : `public.${table}`;
-    this.schema = schemaSql.trim().replaceAll("{table}", () => qualified);
-    this.#admit = admitSql.replaceAll("{table}", () => qualified);
+    const schema = match[1] ?? "public";
+    const expand = (sql: string): string => sql.trim().replace(/\{table\}|\{schema\}/g, (name) => (name === "{table}" ? qualified : schema));
+    this.schema = expand(schemaSql);
+    this.#admit = expand(admitSql);
+    this.#guard = expand(guardSql);
+    this.#signature = expand(signatureSql);
+  }
+
+  /**
+   * Converts a driver's or ORM's error from distlock_admit or a protected table to a StaleError, or to a DistlockError with the
+   * reason INVALID_PASS, NO_PASS or FLOOR_NOT_STORED. The original becomes its `cause`. Other errors are returned unchanged.
+   */
+  static errorFrom(this: void, error: unknown): unknown {
+    return errorFrom(error);
   }
 
   /**
    * Runs work in a guarded transaction on an idle connection, and commits. Any error rolls it back.
-   * It throws StaleError before the work if a resource has seen a newer token.
+   * It throws StaleError before the work if a resource has seen a newer token. The work's errors pass through errorFrom.
    */
   async write<T>(client: PostgresClient, lock: PassHolder, resources: string | readonly string[], work: () => T | PromiseLike<T>): Promise<T> {
     validate.callback("work", work);
     const admit = this.#prepare(client, lock, resources);
     await query(client, "BEGIN");
     try {
-      const admission = await admit();
+      const admission = await admit().catch(async (error: unknown) => {
+        if (!hasSqlState(error, UNDEFINED_FUNCTION)) throw error;
+        await query(client, "ROLLBACK");
+        await query(client, "BEGIN");
+        return admit();
+      });
       const result = await work();
       await admission.confirm();
       await query(client, "COMMIT");
       return result;
     } catch (error) {
       await query(client, "ROLLBACK").catch(() => undefined);
-      throw error;
+      throw errorFrom(error);
     }
   }
 
@@ -70,13 +106,12 @@ export class PostgresGuard {
       .map((name) => ({ name, id: createHash("sha256").update(name).digest(), ...validPass(lock, name) }))
       .sort((a, b) => a.id.compare(b.id));
     const number = randomBytes(8).toString("hex");
-    const lists = [passes.map((pass) => hex(pass.id)), passes.map((pass) => hex(Buffer.from(pass.name))), passes.map((pass) => pass.floor)];
     const confirm = async (): Promise<void> => {
       if (Number(await query(client, confirmSql, number)) > 0) return;
       throw new DistlockError("the pass was not admitted in the current transaction; call admit after BEGIN, and confirm before COMMIT", "ADMISSION_LOST");
     };
     return async () => {
-      const stored = String(await query(client, this.#admit, ...lists.map((list) => list.join(" ")), number)).split(" ").map(Number);
+      const stored = String(await this.#raise(client, passes, number)).split(" ").map(Number);
       for (const [i, { name, token, floor }] of passes.entries()) {
         const seen = stored.length === passes.length ? (stored[i] ?? NaN) : NaN;
         if (seen > token) throw new StaleError(name, token, seen);
@@ -85,6 +120,24 @@ export class PostgresGuard {
       }
       return { confirm };
     };
+  }
+
+  /** Raises the floors, and returns the stored ones. The first statement needs no functions, and changes nothing if they exist. */
+  async #raise(client: PostgresClient, passes: NamedPass[], number: string): Promise<unknown> {
+    const list = (text: (pass: NamedPass) => string | number): string => passes.map(text).join(" ");
+    const names = list((pass) => hex(Buffer.from(pass.name)));
+    const floors = list((pass) => pass.floor);
+    if (!this.#hasFunctions) {
+      const stored = await query(client, this.#admit, this.#signature, list((pass) => hex(pass.id)), names, floors, number);
+      if (stored !== "installed") return stored;
+      this.#hasFunctions = true;
+    }
+    try {
+      return await query(client, this.#guard, names, list((pass) => pass.token), floors, number);
+    } catch (error) {
+      if (hasSqlState(error, UNDEFINED_FUNCTION)) this.#hasFunctions = false;
+      throw error;
+    }
   }
 }
 

@@ -16,7 +16,7 @@ public class DistlockException extends RuntimeException {
 
     /**
      * Returns the server's reason, such as {@code DEADLOCK} or {@code PERMISSION_DENIED}, or one of the client's: {@code LOST},
-     * {@code RELEASED}, {@code CLOSED}, {@code UNAVAILABLE} or {@code STALE}.
+     * {@code RELEASED}, {@code CLOSED}, {@code UNAVAILABLE}, {@code STALE} or {@code NO_PASS}.
      */
     public final String reason() {
         return reason;

@@ -17,6 +17,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.TreeMap;
+import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
@@ -27,11 +28,18 @@ import org.jspecify.annotations.Nullable;
  * Guards PostgreSQL transactions with a table of floors, which it shares with the guards of the other languages. It is safe for
  * concurrent use. Writers of one resource wait for each other's commit.
  *
- * <p>It does not cover writers that bypass it, or effects outside the transaction.
+ * <p>With the functions from {@code distlock fence sql}, it also writes to protected tables, and ends the session of a frozen
+ * predecessor. It remembers that it has seen them, so do not share it between a database that has them and one that does not.
+ *
+ * <p>It does not cover writers that bypass it (unless the table is protected), or effects outside the transaction.
  */
 public final class JdbcGuard {
     private static final String IDENTIFIER = "(?:[A-Za-z_]\\w*|\"(?:[^\"\\x00]|\"\")+\")";
-    private static final Pattern TABLE = Pattern.compile("(" + IDENTIFIER + "\\.)?" + IDENTIFIER);
+    private static final Pattern TABLE = Pattern.compile("(?:(" + IDENTIFIER + ")\\.)?" + IDENTIFIER);
+    private static final Pattern PLACEHOLDER = Pattern.compile("\\{table}|\\{schema}");
+
+    /** The SQLSTATE of a call to distlock's functions after they were dropped. */
+    private static final String UNDEFINED_FUNCTION = "42883";
 
     /** The statements of a guarded transaction, which must not commit or roll back. */
     @FunctionalInterface
@@ -49,12 +57,18 @@ public final class JdbcGuard {
 
     private final String schema;
     private final String admit;
+    private final String signature;
+    private final String guard;
     private final String confirm;
+    private volatile boolean hasFunctions;
 
-    private JdbcGuard(String table) {
-        schema = load("schema", table);
-        admit = load("admit", table);
-        confirm = load("confirm", table);
+    private JdbcGuard(String tableSchema, String table) {
+        Map<String, String> names = Map.of("{schema}", tableSchema, "{table}", table);
+        schema = load("schema", names);
+        admit = load("admit", names);
+        signature = load("signature", names);
+        guard = load("guard", names);
+        confirm = load("confirm", names);
     }
 
     /** Returns a guard that uses the table {@code public.distlock_fence}. */
@@ -68,7 +82,24 @@ public final class JdbcGuard {
         if (!name.matches()) {
             throw new IllegalArgumentException("table must be a table name, quoted as in SQL; got " + table);
         }
-        return new JdbcGuard(name.group(1) == null ? "public." + table : table);
+        return name.group(1) == null ? new JdbcGuard("public", "public." + table) : new JdbcGuard(name.group(1), table);
+    }
+
+    /**
+     * Throws a driver's or framework's exception, converted if a SQLException from {@code distlock_admit} or a protected table is among
+     * its causes. The original then becomes the cause. It never returns, so you can write {@code throw JdbcGuard.rethrow(e)}.
+     *
+     * @throws StalePassException if the resource has seen a newer token
+     * @throws IllegalArgumentException if the pass is invalid
+     * @throws DistlockException with the reason {@code NO_PASS}, if the transaction has no pass for a protected table
+     * @throws E otherwise, unchanged
+     */
+    public static <E extends Throwable> RuntimeException rethrow(E failure) throws E {
+        RuntimeException converted = SqlStates.convert(failure);
+        if (converted != null) {
+            throw converted;
+        }
+        throw failure;
     }
 
     /** Returns the statement that creates the table, for your migrations. */
@@ -82,17 +113,35 @@ public final class JdbcGuard {
     }
 
     /**
-     * Runs work in a guarded transaction on its own connection, and commits. Any exception rolls it back.
+     * Runs work in a guarded transaction on its own connection, and commits. Any exception rolls it back, and passes through
+     * {@link #rethrow}.
      *
      * @throws StalePassException before the work, if a resource has seen a newer token
      */
     public <T extends @Nullable Object> T write(DataSource database, Collection<Pass> passes, Work<T> work) throws SQLException {
         try (Connection connection = database.getConnection(); Transaction transaction = new Transaction(connection)) {
-            Admission admission = admit(connection, passes);
+            Admission admission = admitWithRetry(connection, passes);
             T result = work.run(connection);
             admission.confirm();
             transaction.commit();
             return result;
+        } catch (SQLException e) {
+            throw rethrow(e);
+        } catch (RuntimeException e) {
+            throw rethrow(e);
+        }
+    }
+
+    /** Admits a transaction that has run nothing yet, and starts again if the functions were dropped. */
+    private Admission admitWithRetry(Connection connection, Collection<Pass> passes) throws SQLException {
+        try {
+            return admit(connection, passes);
+        } catch (SQLException e) {
+            if (!UNDEFINED_FUNCTION.equals(e.getSQLState())) {
+                throw e;
+            }
+            connection.rollback();
+            return admit(connection, passes);
         }
     }
 
@@ -111,15 +160,13 @@ public final class JdbcGuard {
         if (byId.isEmpty() || byId.size() < passes.size()) {
             throw new IllegalArgumentException("passes must have at least one resource, and none twice");
         }
-        String names = byId.values().stream().map(pass -> hex(pass.resource().getBytes(UTF_8))).collect(Collectors.joining(" "));
-        String floors = byId.values().stream().map(pass -> Long.toString(pass.floor())).collect(Collectors.joining(" "));
         String number = Session.randomRequestId();
-        String[] stored = query(connection, admit, String.join(" ", byId.keySet()), names, floors, number).split(" ", -1);
+        String[] stored = raise(connection, byId, number).split(" ", -1);
         int i = 0;
         for (Pass pass : byId.values()) {
             long floor = stored.length == byId.size() && !stored[i].isEmpty() ? Long.parseLong(stored[i]) : 0;
             if (floor > pass.token()) {
-                throw new StalePassException(pass, floor);
+                throw new StalePassException(pass.resource(), pass.token(), floor);
             }
             if (floor < pass.floor()) {
                 throw new SQLException("the floor of \"" + pass.resource() + "\" was not stored; remove any trigger or rule from the guard table");
@@ -131,6 +178,31 @@ public final class JdbcGuard {
                 throw new SQLException("the admitted transaction has ended; do not commit or roll back between admit and confirm");
             }
         };
+    }
+
+    /** Raises the floors, and returns the stored ones. The first statement needs no functions, and changes nothing if they exist. */
+    private String raise(Connection connection, Map<String, Pass> byId, String number) throws SQLException {
+        String names = list(byId.values(), pass -> hex(pass.resource().getBytes(UTF_8)));
+        String floors = list(byId.values(), pass -> Long.toString(pass.floor()));
+        if (!hasFunctions) {
+            String stored = query(connection, admit, signature, String.join(" ", byId.keySet()), names, floors, number);
+            if (!stored.equals("installed")) {
+                return stored;
+            }
+            hasFunctions = true;
+        }
+        try {
+            return query(connection, guard, names, list(byId.values(), pass -> Long.toString(pass.token())), floors, number);
+        } catch (SQLException e) {
+            if (UNDEFINED_FUNCTION.equals(e.getSQLState())) {
+                hasFunctions = false;
+            }
+            throw e;
+        }
+    }
+
+    private static String list(Collection<Pass> passes, Function<Pass, String> text) {
+        return passes.stream().map(text).collect(Collectors.joining(" "));
     }
 
     /** Returns the first column of a statement's only row. */
@@ -147,9 +219,10 @@ public final class JdbcGuard {
     }
 
     /** Loads a statement that the build has copied from fence/sqlfence. Its numbered parameters appear once each, in order. */
-    private static String load(String statement, String table) {
+    private static String load(String statement, Map<String, String> names) {
         try (InputStream in = Objects.requireNonNull(JdbcGuard.class.getResourceAsStream("postgresql_" + statement + ".sql"))) {
-            return new String(in.readAllBytes(), UTF_8).strip().replaceAll("\\$\\d", "?").replace("{table}", table);
+            String sql = new String(in.readAllBytes(), UTF_8).strip().replaceAll("\\$\\d", "?");
+            return PLACEHOLDER.matcher(sql).replaceAll(name -> Matcher.quoteReplacement(names.get(name.group())));
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }

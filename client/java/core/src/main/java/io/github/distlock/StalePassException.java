@@ -6,8 +6,8 @@ public final class StalePassException extends DistlockException {
 
     private final long stored;
 
-    StalePassException(Pass pass, long stored) {
-        super("STALE", "token " + pass.token() + " is stale: \"" + pass.resource() + "\" has seen " + stored);
+    StalePassException(String resource, long token, long stored) {
+        super("STALE", "token " + token + " is stale: \"" + resource + "\" has seen " + stored);
         this.stored = stored;
     }
 

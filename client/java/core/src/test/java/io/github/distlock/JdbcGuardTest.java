@@ -1,6 +1,7 @@
 package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.lang.reflect.Proxy;
@@ -11,6 +12,8 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Iterator;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
@@ -24,15 +27,15 @@ class JdbcGuardTest {
     @Test
     void statementsAreThoseOfTheOtherLanguages() throws Exception {
         statements.add(guard.schema());
-        guard.admit(connection("5"), PASS).confirm();
+        guard.admit(connection("installed", "5", "1"), PASS).confirm();
         List<String> shared = new ArrayList<>();
-        for (String name : List.of("schema", "admit", "confirm")) {
+        for (String name : List.of("schema", "admit", "guard", "confirm")) {
             String sql = Files.readString(Path.of("../../../fence/sqlfence/postgresql_" + name + ".sql")).strip();
             for (int n = 1; sql.contains("$" + n); n++) { // JDBC binds by position
                 assertEquals(sql.indexOf('$'), sql.indexOf("$" + n), "parameter " + n + " of " + name + " is out of order");
                 sql = sql.replaceFirst("\\$" + n, "?");
             }
-            shared.add(sql.replace("{table}", "public.distlock_fence"));
+            shared.add(sql.replace("{table}", "public.distlock_fence").replace("{schema}", "public"));
         }
         assertEquals(shared, statements);
     }
@@ -42,7 +45,34 @@ class JdbcGuardTest {
         guard.admit(connection("7"), PASS);
         assertEquals(8, assertThrows(StalePassException.class, () -> guard.admit(connection("8"), PASS)).stored());
         assertThrows(SQLException.class, () -> guard.admit(connection("4"), PASS));
-        assertThrows(SQLException.class, () -> guard.admit(connection(null), PASS));
+        assertThrows(SQLException.class, () -> guard.admit(connection((String) null), PASS));
+    }
+
+    @Test
+    void functionsAreLookedUpOnce() throws Exception {
+        guard.admit(connection("installed", "5"), PASS);
+        guard.admit(connection("5"), PASS);
+        assertEquals(List.of(statements.get(0), statements.get(1), statements.get(1)), statements);
+    }
+
+    @Test
+    void rethrowSearchesCausesAndNextExceptions() {
+        var batch = new SQLException("the batch failed");
+        batch.setNextException(new SQLException("ERROR: token 6 is stale: the floor is 7 for lock \"a\\\"b\"\n  Hint: \"c\"", "DL001"));
+        var wrapper = new IllegalStateException(new RuntimeException(batch));
+        StalePassException stale = assertThrows(StalePassException.class, () -> JdbcGuard.rethrow(wrapper));
+        assertEquals("token 6 is stale: \"a\"b\" has seen 7", stale.getMessage());
+        assertSame(wrapper, stale.getCause());
+        assertSame(stale, assertThrows(StalePassException.class, () -> JdbcGuard.rethrow(stale)));
+    }
+
+    @Test
+    void rethrowKeepsOtherExceptions() {
+        var cycle = new SQLException();
+        cycle.initCause(new RuntimeException(cycle));
+        for (SQLException e : List.of(cycle, new SQLException("division by zero", "22012"), new SQLException(null, "DL001"))) {
+            assertSame(e, assertThrows(SQLException.class, () -> JdbcGuard.rethrow(e)));
+        }
     }
 
     @Test
@@ -53,21 +83,21 @@ class JdbcGuardTest {
         assertThrows(IllegalArgumentException.class, () -> guard.admit(connection("5"), List.of()));
     }
 
-    /** Returns a connection that records its statements, and answers each with the same value. */
-    private Connection connection(String result) {
-        return (Connection) fake(Connection.class, result);
+    /** Returns a connection that records its statements, and answers them with the results in order. */
+    private Connection connection(String... results) {
+        return (Connection) fake(Connection.class, Arrays.asList(results).iterator());
     }
 
-    private Object fake(Class<?> role, String result) {
+    private Object fake(Class<?> role, Iterator<String> results) {
         return Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {role}, (self, method, args) -> switch (method.getName()) {
             case "prepareStatement" -> {
                 statements.add((String) args[0]);
-                yield fake(PreparedStatement.class, result);
+                yield fake(PreparedStatement.class, results);
             }
-            case "executeQuery" -> fake(ResultSet.class, result);
+            case "executeQuery" -> fake(ResultSet.class, results);
             case "getAutoCommit" -> false;
             case "next" -> true;
-            case "getString" -> result;
+            case "getString" -> results.next();
             default -> null;
         });
     }
