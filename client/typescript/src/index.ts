@@ -34,8 +34,9 @@ export {
   UnauthenticatedError,
   UnavailableError,
 } from "./errors.js";
+export type { PostgresClient, PostgresJsClient } from "./guards/connection.js";
 export type { Pass, PassHolder } from "./guards/pass.js";
-export { type Admission, type PostgresClient, PostgresGuard } from "./guards/postgres.js";
+export { type Admission, PostgresGuard } from "./guards/postgres.js";
 export { type RedisClient, type RedisCommand, RedisGuard } from "./guards/redis.js";
 export type * from "./info.js";
 export { Lease } from "./lease.js";

@@ -72,3 +72,30 @@ test("the server judges control characters, because existing locks may have them
   assert.equal((await client.get("jobs\tnightly")).holderCount, 0);
   await assert.rejects(client.acquire("jobs\tnightly"), { name: "InvalidError", message: /remove U\+0009/ });
 });
+
+test("the PostgreSQL guard points other libraries to distlock_admit", async () => {
+  const lock = { pass: () => ({ token: 1, floor: 1 }) };
+  const others = {
+    nothing: undefined,
+    Prisma: { $transaction() {} },
+    Drizzle: { query: {} },
+    Sequelize: { query: async (text: string) => text.trim() },
+    "postgres.js 3": Object.assign(() => undefined, { unsafe() {}, release() {} }),
+  };
+  for (const [library, client] of Object.entries(others)) {
+    const written = new PostgresGuard().write(untyped(client), lock, "a", () => assert.fail("the work ran"));
+    await assert.rejects(written, { name: "InvalidError", message: /^client: .*distlock_admit.*$/ }, library);
+  }
+});
+
+test("errorFrom finds the SQLSTATE inside an ORM's error", () => {
+  const cause = { code: "DL001", message: 'token 6 is stale: the floor is 7 for lock "job"' };
+  const drizzle = new Error("Failed query", { cause });
+  const prisma = Object.assign(new Error("Raw query failed"), { code: "P2010", meta: { driverAdapterError: new Error(cause.message, { cause }) } });
+  for (const error of [drizzle, prisma]) {
+    assert.throws(() => { throw PostgresGuard.errorFrom(error); }, { name: "StaleError", lock: "job", token: 6, stored: 7, cause: error });
+  }
+  const cycle = new Error("cycle");
+  cycle.cause = cycle;
+  for (const other of [cycle, undefined, "DL001", { code: "DL001" }]) assert.equal(PostgresGuard.errorFrom(other), other);
+});

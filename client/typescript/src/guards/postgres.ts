@@ -6,6 +6,7 @@ import schemaSql from "../../../../fence/sqlfence/postgresql_schema.sql";
 import signatureSql from "../../../../fence/sqlfence/postgresql_signature.sql";
 import { DistlockError, invalid, StaleError } from "../errors.js";
 import * as validate from "../validate.js";
+import { isManagedTransaction, type PostgresClient, type PostgresJsClient, type Query, queryOf } from "./connection.js";
 import { type Pass, type PassHolder, validPass } from "./pass.js";
 import { errorFrom, hasSqlState } from "./sqlstate.js";
 
@@ -13,11 +14,6 @@ const IDENTIFIER = String.raw`(?:[A-Za-z_]\w*|"(?:[^"\0]|"")+")`;
 
 /** The SQLSTATE of a call to distlock's functions after they were dropped. */
 const UNDEFINED_FUNCTION = "42883";
-
-/** One connection of the pg package: a Client, or the result of Pool.connect. */
-export interface PostgresClient {
-  query(config: { text: string; values: string[]; rowMode: "array" }): Promise<{ rows: unknown[][] }>;
-}
 
 interface NamedPass extends Pass {
   name: string;
@@ -69,37 +65,38 @@ export class PostgresGuard {
    * Runs work in a guarded transaction on an idle connection, and commits. Any error rolls it back.
    * It throws StaleError before the work if a resource has seen a newer token. The work's errors pass through errorFrom.
    */
-  async write<T>(client: PostgresClient, lock: PassHolder, resources: string | readonly string[], work: () => T | PromiseLike<T>): Promise<T> {
+  async write<T>(client: PostgresClient | PostgresJsClient, lock: PassHolder, resources: string | readonly string[], work: () => T | PromiseLike<T>): Promise<T> {
     validate.callback("work", work);
-    const admit = this.#prepare(client, lock, resources);
-    await query(client, "BEGIN");
+    if (isManagedTransaction(client)) throw invalid("client", "is already in a transaction; call admit instead of write");
+    const query = await queryOf(client);
+    const admit = this.#prepare(query, lock, resources);
+    await query("BEGIN");
     try {
       const admission = await admit().catch(async (error: unknown) => {
         if (!hasSqlState(error, UNDEFINED_FUNCTION)) throw error;
-        await query(client, "ROLLBACK");
-        await query(client, "BEGIN");
+        await query("ROLLBACK");
+        await query("BEGIN");
         return admit();
       });
       const result = await work();
       await admission.confirm();
-      await query(client, "COMMIT");
+      await query("COMMIT");
       return result;
     } catch (error) {
-      await query(client, "ROLLBACK").catch(() => undefined);
+      await query("ROLLBACK").catch(() => undefined);
       throw errorFrom(error);
     }
   }
 
   /** Checks the pass and raises the floor in your own transaction. Call it first, and roll back after any error. */
-  async admit(client: PostgresClient, lock: PassHolder, resources: string | readonly string[]): Promise<Admission> {
-    const admission = await this.#prepare(client, lock, resources)();
+  async admit(client: PostgresClient | PostgresJsClient, lock: PassHolder, resources: string | readonly string[]): Promise<Admission> {
+    const admission = await this.#prepare(await queryOf(client), lock, resources)();
     await admission.confirm(); // fails if there is no transaction, before any unguarded write
     return admission;
   }
 
   /** Validates the arguments, and returns the function that runs the admit statement. */
-  #prepare(client: PostgresClient, lock: PassHolder, resources: string | readonly string[]): () => Promise<Admission> {
-    if (typeof client?.query !== "function" || "totalCount" in client) throw invalid("client", "must be a single connection; use pool.connect()");
+  #prepare(query: Query, lock: PassHolder, resources: string | readonly string[]): () => Promise<Admission> {
     // All guards lock their rows in the order of the IDs.
     const passes = validate
       .names(resources)
@@ -107,11 +104,11 @@ export class PostgresGuard {
       .sort((a, b) => a.id.compare(b.id));
     const number = randomBytes(8).toString("hex");
     const confirm = async (): Promise<void> => {
-      if (Number(await query(client, confirmSql, number)) > 0) return;
+      if (Number(await query(confirmSql, number)) > 0) return;
       throw new DistlockError("the pass was not admitted in the current transaction; call admit after BEGIN, and confirm before COMMIT", "ADMISSION_LOST");
     };
     return async () => {
-      const stored = String(await this.#raise(client, passes, number)).split(" ").map(Number);
+      const stored = String(await this.#raise(query, passes, number)).split(" ").map(Number);
       for (const [i, { name, token, floor }] of passes.entries()) {
         const seen = stored.length === passes.length ? (stored[i] ?? NaN) : NaN;
         if (seen > token) throw new StaleError(name, token, seen);
@@ -123,17 +120,17 @@ export class PostgresGuard {
   }
 
   /** Raises the floors, and returns the stored ones. The first statement needs no functions, and changes nothing if they exist. */
-  async #raise(client: PostgresClient, passes: NamedPass[], number: string): Promise<unknown> {
+  async #raise(query: Query, passes: NamedPass[], number: string): Promise<unknown> {
     const list = (text: (pass: NamedPass) => string | number): string => passes.map(text).join(" ");
     const names = list((pass) => hex(Buffer.from(pass.name)));
     const floors = list((pass) => pass.floor);
     if (!this.#hasFunctions) {
-      const stored = await query(client, this.#admit, this.#signature, list((pass) => hex(pass.id)), names, floors, number);
+      const stored = await query(this.#admit, this.#signature, list((pass) => hex(pass.id)), names, floors, number);
       if (stored !== "installed") return stored;
       this.#hasFunctions = true;
     }
     try {
-      return await query(client, this.#guard, names, list((pass) => pass.token), floors, number);
+      return await query(this.#guard, names, list((pass) => pass.token), floors, number);
     } catch (error) {
       if (hasSqlState(error, UNDEFINED_FUNCTION)) this.#hasFunctions = false;
       throw error;
@@ -143,9 +140,4 @@ export class PostgresGuard {
 
 function hex(bytes: Buffer): string {
   return `\\x${bytes.toString("hex")}`;
-}
-
-/** Returns the first column of a statement's first row. */
-async function query(client: PostgresClient, text: string, ...values: string[]): Promise<unknown> {
-  return (await client.query({ text, values, rowMode: "array" })).rows[0]?.[0];
 }

@@ -11,7 +11,8 @@ function causes(error: unknown): Set<Record<string, unknown>> {
     const fields = value as Record<string, unknown>;
     if (found.has(fields)) return;
     found.add(fields);
-    visit(fields.cause);
+    // Prisma uses meta and driverAdapterError in place of cause.
+    for (const inner of [fields.cause, fields.meta, fields.driverAdapterError]) visit(inner);
   };
   visit(error);
   return found;

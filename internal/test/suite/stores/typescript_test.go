@@ -83,6 +83,18 @@ func TestTypeScriptPostgresGuard(t *testing.T) {
 	}
 }
 
+// TestTypeScriptProtectedTable runs the guard with pg and postgres.js against distlock's functions.
+func TestTypeScriptProtectedTable(t *testing.T) {
+	eachRoute(t, func(t *testing.T, dsn string) {
+		address, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
+		forPg, forPostgresJS := newFenced(t, dsn).schema, newFenced(t, dsn).schema
+		program := exec.CommandContext(t.Context(), "node", "../../../../client/typescript/build/out/test/protected.mjs", address, forPg, forPostgresJS)
+		if out, err := program.CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
+	})
+}
+
 // TestTypeScriptOverHTTP checks that httpfence accepts passHeaders until the next holder has raised the floor.
 func TestTypeScriptOverHTTP(t *testing.T) {
 	name := strings.Repeat("é/?#%41 +\";,", 512/13)

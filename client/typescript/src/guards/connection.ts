@@ -1,0 +1,54 @@
+import { invalid } from "../errors.js";
+import { withCause } from "./sqlstate.js";
+
+const USE_FUNCTION = "call distlock_admit in your transaction (see docs/postgresql.md)";
+const UNSUPPORTED = `must be a connection of pg or postgres.js; with other libraries, ${USE_FUNCTION}`;
+
+/** One connection of the pg package: a Client, or the result of Pool.connect. */
+export interface PostgresClient {
+  query(config: { text: string; values: string[]; rowMode: "array" }): Promise<{ rows: unknown[][] }>;
+}
+
+/** One connection of postgres.js 4.3 or later: the result of sql.reserve, or the argument of sql.begin's callback. */
+export interface PostgresJsClient {
+  unsafe(text: string, values: string[]): { values(): PromiseLike<readonly unknown[][]> };
+}
+
+/** Runs a statement, and returns the first column of its first row. */
+export type Query = (text: string, ...values: string[]) => Promise<unknown>;
+
+/** The objects from other libraries that have proved to follow pg's calling convention. */
+const compatible = new WeakSet<PostgresClient>();
+
+/** Returns the Query of a single connection, and rejects pools and unsupported objects. */
+export async function queryOf(client: PostgresClient | PostgresJsClient): Promise<Query> {
+  if (isPostgresJs(client)) return postgresJsQuery(client);
+  if (typeof client?.query !== "function") throw invalid("client", UNSUPPORTED);
+  if ("totalCount" in client) throw invalid("client", "must be a single connection; use pool.connect()");
+  const query: Query = async (text, ...values) => (await client.query({ text, values, rowMode: "array" })).rows[0]?.[0];
+  const isPg = "escapeLiteral" in client;
+  if (isPg || compatible.has(client)) return query;
+
+  // A wrapper around pg works, but Sequelize and TypeORM have a query method with other arguments.
+  const answer = await query("SELECT $1::text", "distlock").catch((error: unknown) => error);
+  if (answer !== "distlock") throw withCause(invalid("client", UNSUPPORTED), answer);
+  compatible.add(client);
+  return query;
+}
+
+/** Reports whether postgres.js manages the client's transaction. */
+export function isManagedTransaction(client: PostgresClient | PostgresJsClient): boolean {
+  return isPostgresJs(client) && "savepoint" in client;
+}
+
+function isPostgresJs(client: unknown): client is PostgresJsClient {
+  return typeof client === "function" && "unsafe" in client;
+}
+
+function postgresJsQuery(sql: PostgresJsClient): Query {
+  // After its session has ended, version 3 reconnects and commits the transaction's remaining statements one by one, unguarded.
+  // The package does not expose its version, so test for a method that version 3 lacks.
+  if (!("batch" in sql)) throw invalid("client", `needs postgres.js 4.3 or later; upgrade, or protect the table and ${USE_FUNCTION}`);
+  if (!("release" in sql || "savepoint" in sql)) throw invalid("client", "must be a single connection; use sql.reserve(), or admit in sql.begin()");
+  return async (text, ...values) => (await sql.unsafe(text, values).values())[0]?.[0];
+}

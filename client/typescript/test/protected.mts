@@ -1,0 +1,108 @@
+// Tests PostgresGuard against distlock's functions. internal/test/suite/stores runs it: node protected.mjs URL SCHEMA SCHEMA.
+// Each schema has the functions, and a table t that the lock "job" protects.
+
+import assert from "node:assert/strict";
+import { after, describe, test } from "node:test";
+import { type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
+import pg from "pg";
+import postgres from "postgres";
+
+interface Connection {
+  client: PostgresClient | PostgresJsClient;
+  run(text: string, ...values: string[]): Promise<object[]>;
+}
+
+const [url, pgSchema, postgresJsSchema] = process.argv.slice(2);
+const sql = postgres(url, { prepare: false, max: 20, onnotice: () => undefined });
+const clients: pg.Client[] = [];
+after(() => Promise.all([sql.end({ timeout: 0 }), ...clients.map((client) => client.end())]));
+
+const holder = (token: number): PassHolder => ({ pass: () => ({ token, floor: token }) });
+const unreachable = (): never => assert.fail("the work ran");
+
+async function connectPg(): Promise<Connection & { client: PostgresClient }> {
+  const client = new pg.Client(url).on("error", () => undefined);
+  clients.push(client);
+  await client.connect();
+  return { client, run: async (text, ...values) => (await client.query(text, values)).rows };
+}
+
+async function connectPostgresJs(): Promise<Connection> {
+  const client = await sql.reserve();
+  return { client, run: async (text, ...values) => [...(await client.unsafe(text, values))] };
+}
+
+function testDriver(schema: string, connect: () => Promise<Connection>): void {
+  const guard = new PostgresGuard(`${schema}.distlock_fence`);
+  const insert = `INSERT INTO ${schema}.t VALUES (0, $1)`;
+
+  test("only the newest holder of the table's lock writes", async () => {
+    const { client, run } = await connect();
+    await guard.write(client, holder(7), ["other", "job"], () => run(insert, "7"));
+    await assert.rejects(guard.write(client, holder(6), ["new", "job"], unreachable), { name: "StaleError", lock: "job", token: 6, stored: 7 });
+    await assert.rejects(guard.write(client, holder(7), "other", () => run(insert, "0")), { reason: "NO_PASS" });
+    await assert.rejects(guard.admit(client, holder(7), "job"), { reason: "ADMISSION_LOST" });
+  });
+
+  test("a successor ends a frozen holder", async () => {
+    const [frozen, next] = [await connect(), await connect()];
+    await assert.rejects(
+      guard.write(frozen.client, holder(8), "job", async () => {
+        await frozen.run(insert, "8");
+        await guard.write(next.client, holder(9), "job", () => next.run(insert, "9"));
+        await frozen.run(insert, "8");
+      }),
+    );
+    assert.deepEqual(await next.run(`SELECT v FROM ${schema}.t ORDER BY v`), [{ v: 7 }, { v: 9 }]);
+  });
+
+  test("errorFrom converts the driver's errors", async () => {
+    const { run } = await connect();
+    const lock = 'é "is stale"\n\\';
+    const admit = (token: string, floor: string) =>
+      run(`SELECT ${schema}.distlock_admit($1, $2, $3)`, lock, token, floor).catch((error) => Promise.reject(PostgresGuard.errorFrom(error)));
+    await admit("7", "7");
+    await assert.rejects(admit("6", "6"), { name: "StaleError", lock, token: 6, stored: 7 });
+    await assert.rejects(admit("7", "8"), { name: "InvalidError", reason: "INVALID_PASS" });
+    await assert.rejects(admit("x", "8"), { code: "22P02" });
+  });
+
+  test("the guard follows the functions when they are dropped and installed", async () => {
+    const { client, run } = await connect();
+    await run(`ALTER FUNCTION ${schema}.distlock_guard RENAME TO gone`);
+    assert.equal(await guard.write(client, holder(10), "job", () => "done"), "done");
+    await assert.rejects(guard.write(client, holder(9), "job", unreachable), { name: "StaleError" });
+    await run(`ALTER FUNCTION ${schema}.gone RENAME TO distlock_guard`);
+    await guard.write(client, holder(10), "job", () => run(insert, "10"));
+
+    let runs = 0;
+    await assert.rejects(guard.write(client, holder(10), "job", () => run(`SELECT no_such_function(${++runs})`)), { code: "42883" });
+    assert.equal(runs, 1);
+  });
+}
+
+describe("pg", { timeout: 120_000 }, () => {
+  testDriver(pgSchema, connectPg);
+
+  test("a wrapper around a connection works", async () => {
+    const { client, run } = await connectPg();
+    const wrapper: PostgresClient = { query: (config) => client.query(config) };
+    await new PostgresGuard(`${pgSchema}.distlock_fence`).write(wrapper, holder(11), "job", () => run(`DELETE FROM ${pgSchema}.t`));
+  });
+});
+
+describe("postgres.js", { timeout: 120_000 }, () => {
+  testDriver(postgresJsSchema, connectPostgresJs);
+
+  test("admit works in sql.begin", async () => {
+    const guard = new PostgresGuard(`${postgresJsSchema}.distlock_fence`);
+    await sql.begin(async (transaction) => {
+      await assert.rejects(guard.write(transaction, holder(11), "job", unreachable), /call admit instead/);
+      const admission = await guard.admit(transaction, holder(11), "job");
+      await transaction`DELETE FROM ${transaction(postgresJsSchema)}.t`;
+      await admission.confirm();
+    });
+    await assert.rejects(sql.begin((transaction) => guard.admit(transaction, holder(10), "job")), { name: "StaleError" });
+    await assert.rejects(guard.write(sql, holder(11), "job", unreachable), /use sql.reserve/);
+  });
+});
