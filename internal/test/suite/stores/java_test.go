@@ -58,11 +58,16 @@ func javaBank(t *testing.T) (db *sql.DB, jdbcURL string) {
 			t.Fatal(err)
 		}
 	}
+	return db, toJDBC(t, dsn)
+}
+
+// toJDBC converts a data source name to a JDBC URL.
+func toJDBC(t *testing.T, dsn string) string {
 	c, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return db, fmt.Sprintf("jdbc:postgresql://%s:%d/%s?%s", c.Host, c.Port, c.Database, url.Values{"user": {c.User}, "password": {c.Password}}.Encode())
+	return fmt.Sprintf("jdbc:postgresql://%s:%d/%s?%s", c.Host, c.Port, c.Database, url.Values{"user": {c.User}, "password": {c.Password}}.Encode())
 }
 
 // TestJavaConsumer checks that a separate Maven project can acquire a lock with the installed artifacts.
@@ -95,6 +100,16 @@ func TestJavaPostgresGuard(t *testing.T) {
 	if got, err := readBalance(t, db); err != nil || got != "122" {
 		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 from Java + 2 × 1 from Go", got, err)
 	}
+}
+
+// TestJavaProtectedTable runs the guard and Spring's JdbcTemplate against distlock's functions.
+func TestJavaProtectedTable(t *testing.T) {
+	eachRoute(t, func(t *testing.T, dsn string) {
+		jdbcURL := toJDBC(t, dsn) + "&prepareThreshold=0" // prepared statements do not survive transaction pooling
+		if out, err := java("example.Protected", jdbcURL, newFenced(t, dsn).schema).CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
+	})
 }
 
 // javaManual is the program around the manual's examples. It takes the URLs of the server and the database, and the examples.
