@@ -40,8 +40,8 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGU
   SELECT '<' || pg_current_xact_id()::text || ' ' || key::text || '>'
 $$;
 
--- Internal. Waits for a resource's advisory lock. After half a second, and then at growing intervals, it ends
--- the sessions whose token for that resource is below pass_floor. Later intervals let deadlock detection run.
+-- Internal. Waits for a resource's advisory lock. Every half second, it ends the sessions whose token for that
+-- resource is below pass_floor. While it ends none, the interval grows, which lets deadlock detection run.
 CREATE OR REPLACE FUNCTION {schema}.distlock_wait(key bigint, pass_floor bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   caller_timeout text := current_setting('lock_timeout');
@@ -57,6 +57,7 @@ BEGIN
       PERFORM set_config('lock_timeout', caller_timeout, true);
       RETURN;
     EXCEPTION WHEN lock_not_available THEN
+      pause := least(pause * 3, '1 minute');
       FOR stale_pid IN
         WITH held AS MATERIALIZED (
           SELECT pid, (classid::bigint << 32) | objid::bigint AS number FROM pg_locks
@@ -68,6 +69,7 @@ BEGIN
       LOOP
         BEGIN
           PERFORM pg_terminate_backend(stale_pid);
+          pause := '0.5 seconds';
         EXCEPTION WHEN insufficient_privilege THEN
           RAISE WARNING 'waiting for process %, which has a stale distlock token', stale_pid
             USING HINT = 'To let writers end such a session, give them the same role, or pg_signal_backend.';
@@ -76,9 +78,52 @@ BEGIN
       IF clock_timestamp() >= give_up_at THEN
         RAISE;
       END IF;
-      pause := least(pause * 3, '1 minute');
     END;
   END LOOP;
+END $$;
+
+-- Internal. Reports whether a transaction has ended since this one took its snapshot. A snapshot lists no
+-- subtransactions, so any older transaction that has ended since then counts as a possible parent.
+CREATE OR REPLACE FUNCTION {schema}.distlock_ended_since_snapshot(short_id xid) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  snapshot pg_snapshot := pg_current_snapshot();
+  first_unseen xid8 := pg_snapshot_xmax(snapshot);
+  id xid8;
+BEGIN
+  id := (first_unseen::text::bigint + age(xid(first_unseen)) - age(short_id))::text::xid8;
+  IF pg_xact_status(id) = 'in progress' THEN
+    RETURN false;
+  END IF;
+  RETURN id >= first_unseen OR EXISTS (SELECT FROM pg_snapshot_xip(snapshot) AS x WHERE x <= id AND pg_xact_status(x) <> 'in progress');
+EXCEPTION WHEN data_exception THEN -- no transaction has that ID
+  RETURN false;
+END $$;
+
+-- Internal. Fails a raise whose snapshot misses the writes of a previous holder. PostgreSQL does that by itself if
+-- the holder updated the row, but a sharer only locks it. The row's xmax names the last transactions that locked it.
+-- It is either a transaction ID or a multixact ID, and SQL cannot tell which, so this checks both.
+CREATE OR REPLACE FUNCTION {schema}.distlock_check_snapshot(name bytea, pass_floor bigint)
+RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+  lockers xid[];
+BEGIN
+  -- Reading a missing row would make the first writers of different resources conflict at SERIALIZABLE.
+  INSERT INTO {table} (id, resource, floor) VALUES (sha256(name), name, pass_floor) ON CONFLICT (id) DO NOTHING;
+  IF NOT FOUND THEN
+    SELECT ARRAY[f.xmax] INTO lockers FROM {table} AS f WHERE f.id = sha256(name) AND f.floor < pass_floor AND f.xmax <> '0'::xid;
+  END IF;
+  IF lockers IS NULL THEN
+    RETURN;
+  END IF;
+  BEGIN
+    lockers := lockers || ARRAY(SELECT m.xid FROM pg_get_multixact_members(lockers[1]) AS m);
+  EXCEPTION WHEN internal_error THEN -- no multixact has that ID
+    NULL;
+  END;
+  IF EXISTS (SELECT FROM unnest(lockers) AS locker WHERE {schema}.distlock_ended_since_snapshot(locker)) THEN
+    RAISE 'could not serialize access, because the previous holder of a distlock lock was in a concurrent transaction'
+      USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+  END IF;
 END $$;
 
 -- Internal. Locks a resource's row until the transaction ends, raises its floor, and returns the stored floor.
@@ -94,6 +139,9 @@ BEGIN
   IF is_exclusive THEN
     IF NOT pg_try_advisory_xact_lock(key) THEN
       PERFORM {schema}.distlock_wait(key, pass_floor);
+    END IF;
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+      PERFORM {schema}.distlock_check_snapshot(name, pass_floor);
     END IF;
     INSERT INTO {table} AS f (id, resource, floor) VALUES (sha256(name), name, pass_floor)
       ON CONFLICT (id) DO UPDATE SET floor = greatest(f.floor, excluded.floor) RETURNING f.floor INTO stored;

@@ -257,6 +257,41 @@ func TestSuccessorSparesLiveSharers(t *testing.T) {
 	})
 }
 
+// TestSuccessorSeesPreviousHoldersWrites commits the previous holder's transaction after the successor has taken its snapshot.
+func TestSuccessorSeesPreviousHoldersWrites(t *testing.T) {
+	t.Parallel()
+	const admit8 = "SELECT $s.distlock_admit('job', 8, 8)"
+	const guard8 = `SELECT $s.distlock_guard(NULL::$s.distlock_fence, '\x6a6f62', '8', '8', '1')`
+	for name, c := range map[string]struct{ before, during, after, level, raise string }{
+		"began before the snapshot": {before: "BEGIN; " + admit7, level: "REPEATABLE READ", raise: admit8},
+		"began after the snapshot":  {after: "BEGIN; " + admit7, level: "SERIALIZABLE", raise: admit8},
+		"in a savepoint":            {before: "BEGIN; SAVEPOINT s; " + admit7, during: "SELECT txid_current()", level: "REPEATABLE READ", raise: admit8},
+		"with a second connection":  {before: "BEGIN; " + admit7, during: admit7, level: "REPEATABLE READ", raise: admit8},
+		"followed by a guard":       {before: "BEGIN; " + admit7, level: "SERIALIZABLE", raise: guard8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFenced(t, postgresServer.get(t).DSN)
+			previous, second, successor, unrelated := f.connect(""), f.connect(""), f.connect(""), f.connect("")
+			begin := "BEGIN ISOLATION LEVEL " + c.level + "; SELECT 1; "
+			f.must(unrelated, "BEGIN; SELECT txid_current()") // stays open, and must not delay the raise
+			f.must(previous, admit7)
+			f.must(previous, c.before)
+			f.must(second, c.during)
+			f.must(successor, begin)
+			f.must(previous, c.after+"; "+insert+"; COMMIT")
+			f.expect(successor, c.raise, "40001")
+
+			retried := "40001"
+			for attempt := 0; attempt < 100 && retried == "40001"; attempt++ { // transactions of parallel tests can fail it too
+				retried = f.try(successor, begin+c.raise+"; SELECT 1 / count(*) FROM $s.t; COMMIT")
+			}
+			if retried != "ok" {
+				t.Errorf("retry = %s, want ok", retried)
+			}
+		})
+	}
+}
+
 // TestRejectedGuardKeepsNoLock covers a stale holder that freezes before it rolls back.
 func TestRejectedGuardKeepsNoLock(t *testing.T) {
 	t.Parallel()

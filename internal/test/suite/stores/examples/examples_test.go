@@ -18,7 +18,6 @@ import (
 	"strings"
 	"testing"
 
-	_ "modernc.org/sqlite" // driver "sqlite"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
