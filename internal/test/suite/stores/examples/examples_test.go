@@ -18,7 +18,6 @@ import (
 	"strings"
 	"testing"
 
-
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/filefence"
