@@ -34,7 +34,7 @@ func certCommand() *cobra.Command {
 type certFlags struct {
 	dir string
 	pki.Options
-	hosts []string
+	hosts, addedHosts []string
 }
 
 func (c *certFlags) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
@@ -46,9 +46,32 @@ func (c *certFlags) add(cmd *cobra.Command, ttl time.Duration) *cobra.Command {
 		if c.TTL == 0 {
 			return cmdline.Usage("--ttl must be greater than 0")
 		}
-		return nil
+		return c.resolveHosts()
 	}
 	return cmd
+}
+
+// resolveHosts applies --add-host.
+func (c *certFlags) resolveHosts() error {
+	switch {
+	case len(c.addedHosts) == 0:
+		return nil
+	case len(c.hosts) > 0:
+		return cmdline.Usage("--host and --add-host cannot be combined: --host replaces the certificate's hosts, and --add-host keeps them")
+	case !c.Renew:
+		return cmdline.Usage("--add-host requires --renew; for a new certificate, use --host")
+	}
+	c.hosts, c.KeepHosts = c.addedHosts, true
+	return nil
+}
+
+// warnOfDroppedHosts names the hosts that a renewal removed. command is the subcommand with its arguments.
+func (c *certFlags) warnOfDroppedHosts(w pki.Written, command string) {
+	if len(w.Dropped) == 0 {
+		return
+	}
+	restore := c.suggest(command + " --renew --add-host " + quoteIfNeeded(strings.Join(w.Dropped, ",")))
+	cmdline.Notify("warning: %s is no longer valid for %s, because --host replaces all hosts; to keep them, run: %s", w.Cert, strings.Join(w.Dropped, ", "), restore)
 }
 
 func (c *certFlags) addDir(cmd *cobra.Command) {
@@ -62,7 +85,9 @@ func (c *certFlags) addLeaf(cmd *cobra.Command, hosts string) *cobra.Command {
 	flags.BoolVar(&c.Renew, "renew", false, "replace the existing certificate and key")
 	if hosts != "" {
 		flags.StringSliceVar(&c.hosts, "host", nil, hosts)
+		flags.StringSliceVar(&c.addedHosts, "add-host", nil, "with --renew, keep the certificate's hosts and add this one; repeatable")
 		cmd.RegisterFlagCompletionFunc("host", cobra.NoFileCompletions)
+		cmd.RegisterFlagCompletionFunc("add-host", cobra.NoFileCompletions)
 	}
 	return c.add(cmd, pki.LeafTTL)
 }
@@ -103,6 +128,10 @@ func (c *certFlags) withAdvice(err error) error {
 	switch {
 	case errors.Is(err, pki.ErrInvalid):
 		return cmdline.Usage("%w", err)
+	case errors.Is(err, pki.ErrExists) && !c.Renew && len(c.hosts) > 0:
+		return fmt.Errorf("%w; to add hosts, use --renew with --add-host instead of --host, or use --renew to replace it", err)
+	case errors.Is(err, pki.ErrMissing) && c.KeepHosts:
+		return fmt.Errorf("%w; check --dir, or create a certificate with --host instead of --renew and --add-host", err)
 	case errors.Is(err, pki.ErrExists) && !c.Renew:
 		return fmt.Errorf("%w; use --renew to replace it", err)
 	case errors.Is(err, pki.ErrMissing) && !c.Renew:
@@ -205,10 +234,12 @@ func certServerCommand() *cobra.Command {
 		Long: `Create server.crt and server.key, which identify a server to its clients. The
 certificate is valid only for the hosts given with --host, so list every name
 and address that clients use, including localhost. With --renew, the new
-certificate keeps the hosts of the old one unless you pass --host.`,
+certificate keeps the hosts of the old one. --add-host adds to them, and --host
+replaces them.`,
 		Example: `  distlock cert server --host db1.example.com --host 10.0.0.5
   distlock cert server --host localhost --host 127.0.0.1 --host ::1
-  distlock cert server --renew`,
+  distlock cert server --renew
+  distlock cert server --renew --add-host db2.example.com`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if len(c.hosts) == 0 && !c.Renew {
 				return cmdline.Usage("--host is required: list the names and addresses that clients use to reach the server")
@@ -221,6 +252,7 @@ certificate keeps the hosts of the old one unless you pass --host.`,
 			if c.Renew {
 				next = "copy both files to the server"
 			}
+			c.warnOfDroppedHosts(w, "server")
 			c.printWritten(cmd.OutOrStdout(), w, next)
 			return nil
 		},
@@ -245,6 +277,7 @@ certificate cannot pass for a member's. That CA is created on first use.`,
 			if err != nil {
 				return err
 			}
+			c.warnOfDroppedHosts(w, "peer "+args[0])
 			address := "HOST:PORT"
 			if len(c.hosts) > 0 {
 				address = net.JoinHostPort(c.hosts[0], "PORT")

@@ -48,6 +48,8 @@ const (
 
 	// backdate is subtracted from a certificate's start time to tolerate clock skew.
 	backdate = 5 * time.Minute
+
+	serverCommonName = "distlock server"
 )
 
 // Kind is the purpose of a certificate.
@@ -96,6 +98,8 @@ type Options struct {
 	Peers bool             // Init, Rotate, Retire: act on the peer CA instead of the client CA
 	Force bool             // Init: move an existing CA aside
 	Renew bool             // Server, Peer, Client: replace an existing certificate and its key
+	// KeepHosts makes Renew add the given hosts to those of the old certificate, instead of replacing them.
+	KeepHosts bool
 
 	step func(op, file string) error // test hook, called before each disk operation
 }
@@ -129,6 +133,7 @@ type Written struct {
 	Until     time.Time // when the certificate expires
 	Cut       bool      // the lifetime was shortened to the CA's expiry
 	Aside     []string  // backup paths of the previous files
+	Dropped   []string  // hosts of the previous certificate that the new one lacks
 	Authority *Written  // the peer CA, if this call created it
 }
 
@@ -277,7 +282,7 @@ func Open(dir string, o Options) (*Authority, error) {
 
 // Server issues server.crt and server.key, which identify a server to its clients. Hosts are
 // DNS names and IP addresses without wildcards, and none is added implicitly. With
-// Options.Renew and no hosts, the previous hosts are kept.
+// Options.Renew and either no hosts or Options.KeepHosts, the previous hosts are kept.
 func (a *Authority) Server(hosts []string) (Written, error) {
 	return a.issueLeaf(request{kind: KindServer, base: "server", hosts: hosts, usage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 }
@@ -323,6 +328,7 @@ type request struct {
 	ips        []net.IP
 	uri        *url.URL
 	usage      []x509.ExtKeyUsage
+	dropped    []string // hosts that only the old certificate has
 }
 
 func (a *Authority) issueLeaf(q request) (Written, error) {
@@ -359,7 +365,7 @@ func (a *Authority) issueLeaf(q request) (Written, error) {
 	if err != nil {
 		return Written{}, err
 	}
-	w := Written{Kind: q.kind, Cert: a.dir.path(q.base + ".crt"), Key: a.dir.path(q.base + ".key"), Authority: made}
+	w := Written{Kind: q.kind, Cert: a.dir.path(q.base + ".crt"), Key: a.dir.path(q.base + ".key"), Authority: made, Dropped: q.dropped}
 	cert, key, err := by.sign(q, o, &w)
 	if err != nil {
 		return Written{}, err
@@ -370,8 +376,8 @@ func (a *Authority) issueLeaf(q request) (Written, error) {
 	return w, a.dir.installPair(q.base)
 }
 
-// checkExisting checks whether the request may replace the existing files. When renewing
-// without hosts, it copies the hosts from the old certificate.
+// checkExisting checks whether the request may replace the existing files. When renewing,
+// it copies the old certificate's hosts, or records those that are dropped.
 func (a *Authority) checkExisting(q *request) error {
 	found := a.dir.existing(q.base+".crt", q.base+".key")
 	if !a.o.Renew {
@@ -400,10 +406,28 @@ func (a *Authority) checkExisting(q *request) error {
 	if names := Names(old); q.name != "" && !slices.Contains(names, q.name) && (q.uri == nil || !slices.Contains(names, q.uri.String())) {
 		return errorf(ErrExists, "%s was issued for %s and was not changed: choose another name", a.dir.path(file), strings.Join(names, " "))
 	}
-	if len(q.hosts) == 0 && q.kind != KindClient {
-		q.dns, q.ips = old.DNSNames, old.IPAddresses
+	switch {
+	case q.kind == KindClient:
+	case len(q.hosts) == 0 || a.o.KeepHosts:
+		dns, ips := missingHosts(q.dns, q.ips, old.DNSNames, old.IPAddresses)
+		q.dns, q.ips = slices.Concat(old.DNSNames, dns), slices.Concat(old.IPAddresses, ips)
+	default:
+		dns, ips := missingHosts(old.DNSNames, old.IPAddresses, q.dns, q.ips)
+		q.dropped = dns
+		for _, ip := range ips {
+			q.dropped = append(q.dropped, ip.String())
+		}
 	}
 	return nil
+}
+
+// missingHosts returns the names and addresses that are not among otherDNS and otherIPs.
+func missingHosts(dns []string, ips []net.IP, otherDNS []string, otherIPs []net.IP) ([]string, []net.IP) {
+	hasName := func(name string) bool {
+		return slices.ContainsFunc(otherDNS, func(other string) bool { return strings.EqualFold(name, other) })
+	}
+	hasIP := func(ip net.IP) bool { return slices.ContainsFunc(otherIPs, ip.Equal) }
+	return slices.DeleteFunc(slices.Clone(dns), hasName), slices.DeleteFunc(slices.Clone(ips), hasIP)
 }
 
 func (q *request) addHosts() error {
@@ -492,7 +516,7 @@ func issue(t *x509.Certificate, by *signer) (certPEM, keyPEM []byte, err error) 
 func commonName(q request) string {
 	name := q.base
 	if q.kind == KindServer {
-		name = "distlock server"
+		name = serverCommonName
 	}
 	if len(name) > 64 {
 		return "distlock client"
