@@ -177,7 +177,7 @@ func statusOf(r *pb.StatusResponse) Status {
 		Version: r.GetVersion(), NodeID: r.GetNodeId(), ClusterID: r.GetClusterId(), Leader: r.GetLeader(),
 		Term: r.GetTerm(), Revision: r.GetRevision(), LastToken: fence.Token(r.GetLastToken()),
 		Leases: r.GetLeases(), Locks: r.GetLocks(), Waiters: r.GetWaiters(), InMemory: r.GetInMemory(),
-		StartedAt: timeOf(r.GetStartedAt()), Level: r.GetLevel(), History: historyStatus(r.GetHistory()),
+		StartedAt: timeOf(r.GetStartedAt()), Level: r.GetLevel(), History: historyStatus(r.GetHistory()), Settings: settingsComparison(r.GetSettings()),
 		Members: mapSlice(r.GetMembers(), func(m *pb.Member) Member {
 			return Member{
 				ID: m.GetId(), ClientAddress: m.GetClientAddress(), PeerAddress: m.GetPeerAddress(), Role: m.GetRole(),

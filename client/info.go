@@ -225,6 +225,8 @@ type Status struct {
 	Restored                           *Restored // nil unless the cluster was restored or recovered
 
 	History *HistoryStatus // the server's own lock history; nil if it keeps none
+	// Settings is nil if the cluster has a single member, or the server is too old to compare settings.
+	Settings *SettingsComparison
 }
 
 // Term records the leader of one Raft term.

@@ -180,6 +180,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 		field{"revision", s.Revision}, field{"lastToken", uint64(s.LastToken)}, field{"leases", s.Leases}, field{"locks", s.Locks},
 		field{"waiters", s.Waiters}, field{"inMemory", s.InMemory}, listField("members", s.Members), timeField("startedAt", s.StartedAt),
 		pointerField("restored", s.Restored), field{"level", s.Level}, listField("terms", s.Terms), pointerField("history", s.History),
+		pointerField("settings", s.Settings),
 	)
 }
 

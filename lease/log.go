@@ -69,6 +69,16 @@ type Member struct {
 	// SyncTime is how long its disk took for the latest sync, or has taken for the one in progress
 	// if that is longer. It is 0 while the member is unreachable, and for builds that do not report it.
 	SyncTime time.Duration
+	// Settings holds, by flag name, what should be equal on all members. It is empty while the member
+	// is unreachable, and for builds that do not report it.
+	Settings map[string]Setting
+}
+
+// Setting is the value of a member's setting, or the digest of the file that it names.
+type Setting struct {
+	Value string // anyone may see it
+	// Digest is for members only, because a digest of the token file would let a client test guesses offline.
+	Digest string
 }
 
 // Term is a cluster term and its leader.

@@ -60,6 +60,9 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 		}
 		out.Members = append(out.Members, member)
 	}
+	if len(list) > 1 {
+		out.Settings = CompareSettings(list)
+	}
 	return out, nil
 }
 

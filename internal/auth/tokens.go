@@ -131,6 +131,7 @@ type Tokens struct {
 // knownTokens is the result of one load of the file.
 type knownTokens struct {
 	byHash map[[sha256.Size]byte]*knownToken
+	digest []byte
 
 	mu     sync.RWMutex
 	byText map[string]*knownToken // caches valid tokens, so it is no larger than byHash
@@ -156,12 +157,29 @@ func (t *Tokens) Reload() error {
 	if err != nil {
 		return err
 	}
-	known := &knownTokens{byHash: make(map[[sha256.Size]byte]*knownToken), byText: make(map[string]*knownToken)}
+	known := &knownTokens{byHash: make(map[[sha256.Size]byte]*knownToken), byText: make(map[string]*knownToken), digest: digestTokens(list)}
 	for _, e := range list {
 		known.byHash[e.Hash] = &knownToken{Identity{Principal: e.Principal(), Expires: e.Expires}, e}
 	}
 	t.known.Store(known)
 	return nil
+}
+
+// Digest identifies the loaded tokens, regardless of their order and the file's comments. It is nil
+// if there are none. Keep it as private as the file, because it can confirm a guessed token.
+func (t *Tokens) Digest() []byte {
+	if t == nil {
+		return nil
+	}
+	return t.known.Load().digest
+}
+
+func digestTokens(list []TokenEntry) []byte {
+	var lines []string
+	for _, e := range list {
+		lines = append(lines, e.String())
+	}
+	return DigestSet(lines)
 }
 
 // Len returns the number of tokens.

@@ -50,6 +50,8 @@ type Config struct {
 	ClientAddress string
 	Version       string
 	Policy        func() string
+	// Settings returns what the members compare with each other. It may be nil.
+	Settings func() map[string]lease.Setting
 
 	// A snapshot is taken after SnapshotBytes or SnapshotEntries have been written, whichever comes
 	// first. TrailingEntries are kept in the log afterward. 0 selects the default.

@@ -100,7 +100,7 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 		m := lease.Member{
 			PeerAddress: string(s.Address), Role: roleOf(s), Leader: s.ID == leaderID,
 			ClientAddress: about.GetClientAddress(), AppliedIndex: about.GetAppliedIndex(), Version: about.GetVersion(), Policy: about.GetPolicy(),
-			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest, SyncTime: syncTimeOf(about),
+			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest, SyncTime: syncTimeOf(about), Settings: settingsOf(about),
 		}
 		m.ID, m.Incarnation = peer.SplitID(s.ID)
 		if s.ID == r.self {

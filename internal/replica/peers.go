@@ -128,6 +128,6 @@ func (c *core) about() *peerpb.AboutResponse {
 	return &peerpb.AboutResponse{
 		NodeId: string(c.self), ClientAddress: c.cfg.ClientAddress, Version: c.cfg.Version, AppliedIndex: c.raft.AppliedIndex(),
 		LastIndex: c.raft.LastIndex(), Term: c.raft.CurrentTerm(), Leader: c.leader.get().serving, Level: uint32(c.cfg.maxLevel),
-		Policy: c.cfg.Policy(), SyncNanos: int64(c.disk.SyncTime()), Writing: c.disk.Writing() > 0,
+		Policy: c.cfg.Policy(), SyncNanos: int64(c.disk.SyncTime()), Writing: c.disk.Writing() > 0, Settings: c.ownSettings(),
 	}
 }

@@ -41,6 +41,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	if s.replica != nil {
 		readers.Go(func() { s.pollDataDir(loop) })
+		readers.Go(func() { s.pollSettings(stopping) })
 	}
 
 	var err error

@@ -146,7 +146,7 @@ func (s *Server) openLog() error {
 		NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
 		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.tls.peers.source(),
 		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
-		Policy: func() string { return s.access.policy.Load().Hash() },
+		Policy: func() string { return s.access.policy.Load().Hash() }, Settings: s.sharedSettings,
 		Listen: s.cfg.Listen, Dial: s.cfg.Dial, SegmentSize: s.cfg.SegmentBytes,
 	}
 	if s.cfg.adjustReplica != nil {

@@ -23,8 +23,9 @@ import (
 // connections.
 type tlsState struct {
 	clients, peers portTLS
-	member         *replica.Replica // nil until the log is open
-	lastWarning    time.Time        // when the last expiry warning was logged
+	clientCAs      atomic.Pointer[clientCAs] // nil without TLS
+	member         *replica.Replica          // nil until the log is open
+	lastWarning    time.Time                 // when the last expiry warning was logged
 }
 
 // portTLS is the TLS configuration of one port. TLS may be disabled.
@@ -83,7 +84,7 @@ func (s *portTLS) open(clock clockwork.Clock) (*reloadable, error) {
 func (s *tlsState) open(cfg *Config) (list []*reloadable, errs []error) {
 	s.clients.audience, s.clients.files = "clients", tlsfiles.Files{Cert: cfg.TLSCert, Key: cfg.TLSKey, CA: cfg.TLSClientCA}
 	s.clients.validate = func(m *tlsfiles.Material) error {
-		if err := checkUsage(m, "a server certificate; create one with 'distlock cert server'", x509.ExtKeyUsageServerAuth); err != nil {
+		if err := checkUsage(m, "a server certificate; create one with 'distlock cert server --host HOST'", x509.ExtKeyUsageServerAuth); err != nil {
 			return err
 		}
 		return checkCAs(m, "clients")
@@ -94,6 +95,7 @@ func (s *tlsState) open(cfg *Config) (list []*reloadable, errs []error) {
 		if err != nil {
 			return nil, err
 		}
+		s.clientCAs.Store(cas)
 		return &tls.Config{
 			Certificates: []tls.Certificate{*m.Pair}, ClientCAs: cas.pool(), VerifyConnection: cas.verify, ClientAuth: clientAuths[cfg.TLSClientAuth],
 			MinVersion: tls.VersionTLS12, NextProtos: []string{"h2"},

@@ -5092,7 +5092,9 @@ type StatusResponse struct {
 	// Up to 16 of the latest terms that the node has seen since it started, oldest first.
 	Terms []*Term `protobuf:"bytes,16,rep,name=terms,proto3" json:"terms,omitempty"`
 	// The responding node's lock history; absent if it keeps none.
-	History       *HistoryStatus `protobuf:"bytes,17,opt,name=history,proto3" json:"history,omitempty"`
+	History *HistoryStatus `protobuf:"bytes,17,opt,name=history,proto3" json:"history,omitempty"`
+	// Absent if the cluster has a single member, or the node is too old to compare settings.
+	Settings      *SettingsComparison `protobuf:"bytes,18,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5246,6 +5248,179 @@ func (x *StatusResponse) GetHistory() *HistoryStatus {
 	return nil
 }
 
+func (x *StatusResponse) GetSettings() *SettingsComparison {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// SettingsComparison covers the settings and files that should be equal on all members.
+type SettingsComparison struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The members that reported their settings. A member that does not respond is never
+	// part of a difference, and one that is too old is compared only by its policy.
+	Compared []string `protobuf:"bytes,1,rep,name=compared,proto3" json:"compared,omitempty"`
+	// Sorted by name; empty if the members agree.
+	Differences   []*SettingDifference `protobuf:"bytes,2,rep,name=differences,proto3" json:"differences,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingsComparison) Reset() {
+	*x = SettingsComparison{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingsComparison) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingsComparison) ProtoMessage() {}
+
+func (x *SettingsComparison) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingsComparison.ProtoReflect.Descriptor instead.
+func (*SettingsComparison) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *SettingsComparison) GetCompared() []string {
+	if x != nil {
+		return x.Compared
+	}
+	return nil
+}
+
+func (x *SettingsComparison) GetDifferences() []*SettingDifference {
+	if x != nil {
+		return x.Differences
+	}
+	return nil
+}
+
+// SettingDifference is a setting on which the members disagree.
+type SettingDifference struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The server's flag without its dashes, such as "tokens" or "max-ttl".
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Two or more, sorted by their first member.
+	Variants      []*SettingVariant `protobuf:"bytes,2,rep,name=variants,proto3" json:"variants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingDifference) Reset() {
+	*x = SettingDifference{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingDifference) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingDifference) ProtoMessage() {}
+
+func (x *SettingDifference) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingDifference.ProtoReflect.Descriptor instead.
+func (*SettingDifference) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *SettingDifference) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SettingDifference) GetVariants() []*SettingVariant {
+	if x != nil {
+		return x.Variants
+	}
+	return nil
+}
+
+// SettingVariant lists the members that agree with each other on a setting.
+type SettingVariant struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Members []string               `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	// The setting's value, or "none". It is empty for a file, whose content is not
+	// revealed, except that the policy has its hash.
+	Value         string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SettingVariant) Reset() {
+	*x = SettingVariant{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SettingVariant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SettingVariant) ProtoMessage() {}
+
+func (x *SettingVariant) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SettingVariant.ProtoReflect.Descriptor instead.
+func (*SettingVariant) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *SettingVariant) GetMembers() []string {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *SettingVariant) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
 // HistoryStatus summarizes a node's lock history.
 type HistoryStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5263,7 +5438,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5450,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5463,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
@@ -5333,7 +5508,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5520,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5533,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -5401,7 +5576,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5588,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5601,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -5490,7 +5665,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5502,7 +5677,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5515,7 +5690,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Member) GetId() string {
@@ -5605,7 +5780,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5617,7 +5792,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5630,7 +5805,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -5664,7 +5839,7 @@ type HealthResponse struct {
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5676,7 +5851,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5689,7 +5864,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -5779,7 +5954,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5791,7 +5966,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5804,7 +5979,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Issuer) GetName() string {
@@ -5856,7 +6031,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5868,7 +6043,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5881,7 +6056,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Usage) GetOf() string {
@@ -5921,7 +6096,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5933,7 +6108,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6121,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -5996,7 +6171,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6183,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6196,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Certificate) GetTo() string {
@@ -6046,7 +6221,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6058,7 +6233,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6071,7 +6246,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 type WhoAmIResponse struct {
@@ -6090,7 +6265,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6102,7 +6277,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6115,7 +6290,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -6160,7 +6335,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6172,7 +6347,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6185,7 +6360,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -6223,7 +6398,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6235,7 +6410,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6248,7 +6423,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -6281,7 +6456,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6293,7 +6468,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6306,7 +6481,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -6325,7 +6500,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6512,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6525,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -6368,7 +6543,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6380,7 +6555,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6393,7 +6568,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 type RemoveMemberRequest struct {
@@ -6405,7 +6580,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6592,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6430,7 +6605,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -6448,7 +6623,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6635,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6648,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 type TransferLeadershipRequest struct {
@@ -6486,7 +6661,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6498,7 +6673,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6511,7 +6686,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -6530,7 +6705,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6542,7 +6717,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +6730,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -6573,7 +6748,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6585,7 +6760,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6598,7 +6773,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 type BackupResponse struct {
@@ -6611,7 +6786,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6623,7 +6798,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +6811,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -6667,7 +6842,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6679,7 +6854,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6758,7 +6933,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6770,7 +6945,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7290,7 +7465,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
 	"\blease_id\x18\x03 \x01(\x04R\aleaseId\"\x0f\n" +
-	"\rStatusRequest\"\xc0\x04\n" +
+	"\rStatusRequest\"\xfd\x04\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x1d\n" +
@@ -7312,7 +7487,17 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\brestored\x18\x0e \x01(\v2\x15.distlock.v1.RestoredR\brestored\x12\x14\n" +
 	"\x05level\x18\x0f \x01(\rR\x05level\x12'\n" +
 	"\x05terms\x18\x10 \x03(\v2\x11.distlock.v1.TermR\x05terms\x124\n" +
-	"\ahistory\x18\x11 \x01(\v2\x1a.distlock.v1.HistoryStatusR\ahistory\"\x89\x01\n" +
+	"\ahistory\x18\x11 \x01(\v2\x1a.distlock.v1.HistoryStatusR\ahistory\x12;\n" +
+	"\bsettings\x18\x12 \x01(\v2\x1f.distlock.v1.SettingsComparisonR\bsettings\"r\n" +
+	"\x12SettingsComparison\x12\x1a\n" +
+	"\bcompared\x18\x01 \x03(\tR\bcompared\x12@\n" +
+	"\vdifferences\x18\x02 \x03(\v2\x1e.distlock.v1.SettingDifferenceR\vdifferences\"`\n" +
+	"\x11SettingDifference\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
+	"\bvariants\x18\x02 \x03(\v2\x1b.distlock.v1.SettingVariantR\bvariants\"@\n" +
+	"\x0eSettingVariant\x12\x18\n" +
+	"\amembers\x18\x01 \x03(\tR\amembers\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x89\x01\n" +
 	"\rHistoryStatus\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
@@ -7478,7 +7663,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -7541,225 +7726,231 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Link)(nil),                       // 58: distlock.v1.Link
 	(*StatusRequest)(nil),              // 59: distlock.v1.StatusRequest
 	(*StatusResponse)(nil),             // 60: distlock.v1.StatusResponse
-	(*HistoryStatus)(nil),              // 61: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 62: distlock.v1.Term
-	(*Restored)(nil),                   // 63: distlock.v1.Restored
-	(*Member)(nil),                     // 64: distlock.v1.Member
-	(*HealthRequest)(nil),              // 65: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 66: distlock.v1.HealthResponse
-	(*Issuer)(nil),                     // 67: distlock.v1.Issuer
-	(*Usage)(nil),                      // 68: distlock.v1.Usage
-	(*Disk)(nil),                       // 69: distlock.v1.Disk
-	(*Certificate)(nil),                // 70: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 71: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 72: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 73: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 74: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 75: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 76: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 77: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 78: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 79: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 80: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 81: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 82: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 83: distlock.v1.BackupResponse
-	nil,                                // 84: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 85: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 86: distlock.v1.Holder.MetadataEntry
-	nil,                                // 87: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 88: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 89: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 90: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 91: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 92: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 93: google.protobuf.Timestamp
+	(*SettingsComparison)(nil),         // 61: distlock.v1.SettingsComparison
+	(*SettingDifference)(nil),          // 62: distlock.v1.SettingDifference
+	(*SettingVariant)(nil),             // 63: distlock.v1.SettingVariant
+	(*HistoryStatus)(nil),              // 64: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 65: distlock.v1.Term
+	(*Restored)(nil),                   // 66: distlock.v1.Restored
+	(*Member)(nil),                     // 67: distlock.v1.Member
+	(*HealthRequest)(nil),              // 68: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 69: distlock.v1.HealthResponse
+	(*Issuer)(nil),                     // 70: distlock.v1.Issuer
+	(*Usage)(nil),                      // 71: distlock.v1.Usage
+	(*Disk)(nil),                       // 72: distlock.v1.Disk
+	(*Certificate)(nil),                // 73: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 74: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 75: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 76: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 77: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 78: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 79: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 80: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 81: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 82: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 83: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 84: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 85: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 86: distlock.v1.BackupResponse
+	nil,                                // 87: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 88: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 89: distlock.v1.Holder.MetadataEntry
+	nil,                                // 90: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 91: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 92: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 93: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 94: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 95: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 96: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	92,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	92,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	92,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	84,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	92,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	92,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	95,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	95,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	95,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	87,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	95,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	95,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	8,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	92,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	95,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	9,   // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	93,  // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	92,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	85,  // 13: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	92,  // 14: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	92,  // 15: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	96,  // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	95,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	88,  // 13: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	95,  // 14: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	95,  // 15: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 16: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 17: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 18: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 19: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	24,  // 20: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	25,  // 21: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	92,  // 22: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	92,  // 23: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	95,  // 22: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	95,  // 23: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 24: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	93,  // 25: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	86,  // 26: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	92,  // 27: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	96,  // 25: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	89,  // 26: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	95,  // 27: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	16,  // 28: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	92,  // 29: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	92,  // 30: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	95,  // 29: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	95,  // 30: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 31: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	93,  // 32: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	87,  // 33: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	96,  // 32: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	90,  // 33: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 34: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 35: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	23,  // 36: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	28,  // 37: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 38: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	93,  // 39: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	96,  // 39: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	4,   // 40: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	92,  // 41: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	95,  // 41: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	16,  // 42: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	92,  // 43: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	95,  // 43: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	29,  // 44: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 45: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	92,  // 46: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	92,  // 47: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	95,  // 46: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	95,  // 47: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	16,  // 48: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	36,  // 49: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	5,   // 50: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 51: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 52: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	93,  // 53: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	92,  // 54: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	92,  // 55: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	93,  // 56: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	93,  // 57: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	93,  // 58: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	96,  // 53: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	95,  // 54: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	95,  // 55: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	96,  // 56: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	96,  // 57: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	96,  // 58: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 59: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	40,  // 60: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	93,  // 61: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	96,  // 61: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
 	43,  // 62: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	39,  // 63: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
-	93,  // 64: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	93,  // 65: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	92,  // 66: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	96,  // 64: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	96,  // 65: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	95,  // 66: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
 	2,   // 67: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
 	1,   // 68: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	93,  // 69: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	93,  // 70: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	93,  // 71: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	92,  // 72: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	96,  // 69: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	96,  // 70: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	96,  // 71: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	95,  // 72: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
 	42,  // 73: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 74: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
 	41,  // 75: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
-	93,  // 76: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	93,  // 77: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	93,  // 78: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	92,  // 79: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	88,  // 80: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	92,  // 81: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	89,  // 82: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	90,  // 83: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	96,  // 76: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	96,  // 77: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	96,  // 78: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	95,  // 79: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	91,  // 80: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	95,  // 81: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	92,  // 82: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	93,  // 83: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
 	2,   // 84: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
 	0,   // 85: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
 	55,  // 86: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
 	0,   // 87: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
 	55,  // 88: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	92,  // 89: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	92,  // 90: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	91,  // 91: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	93,  // 92: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	95,  // 89: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	95,  // 90: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	94,  // 91: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	96,  // 92: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
 	8,   // 93: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
 	2,   // 94: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	93,  // 95: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	96,  // 95: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
 	57,  // 96: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
 	58,  // 97: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
 	24,  // 98: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
 	25,  // 99: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	92,  // 100: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	92,  // 101: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
-	64,  // 102: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	93,  // 103: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	63,  // 104: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	62,  // 105: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	61,  // 106: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	93,  // 107: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	93,  // 108: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	93,  // 109: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	93,  // 110: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	92,  // 111: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	92,  // 112: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	93,  // 113: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	68,  // 114: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	69,  // 115: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	70,  // 116: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	67,  // 117: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	92,  // 118: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	92,  // 119: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	93,  // 120: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	73,  // 121: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	93,  // 122: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	92,  // 123: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	56,  // 124: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	48,  // 125: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	16,  // 126: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	92,  // 127: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	56,  // 128: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 129: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 130: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	17,  // 131: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	19,  // 132: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	26,  // 133: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	21,  // 134: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	30,  // 135: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	32,  // 136: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	12,  // 137: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	14,  // 138: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	34,  // 139: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	37,  // 140: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	44,  // 141: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	46,  // 142: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	49,  // 143: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	51,  // 144: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	53,  // 145: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	59,  // 146: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	65,  // 147: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	71,  // 148: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	74,  // 149: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	76,  // 150: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	78,  // 151: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	80,  // 152: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	82,  // 153: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 154: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 155: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	18,  // 156: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	20,  // 157: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	27,  // 158: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	22,  // 159: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	31,  // 160: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	33,  // 161: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	13,  // 162: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	15,  // 163: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	35,  // 164: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	38,  // 165: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	45,  // 166: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	47,  // 167: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	50,  // 168: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	52,  // 169: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	54,  // 170: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	60,  // 171: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	66,  // 172: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	72,  // 173: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	75,  // 174: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	77,  // 175: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	79,  // 176: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	81,  // 177: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	83,  // 178: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	154, // [154:179] is the sub-list for method output_type
-	129, // [129:154] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	95,  // 100: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	95,  // 101: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	67,  // 102: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	96,  // 103: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	66,  // 104: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	65,  // 105: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	64,  // 106: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	61,  // 107: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
+	62,  // 108: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
+	63,  // 109: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
+	96,  // 110: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	96,  // 111: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	96,  // 112: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	96,  // 113: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	95,  // 114: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	95,  // 115: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	96,  // 116: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	71,  // 117: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	72,  // 118: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	73,  // 119: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	70,  // 120: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	95,  // 121: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	95,  // 122: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	96,  // 123: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	76,  // 124: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	96,  // 125: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	95,  // 126: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	56,  // 127: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	48,  // 128: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	16,  // 129: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	95,  // 130: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	56,  // 131: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 132: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 133: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	17,  // 134: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	19,  // 135: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	26,  // 136: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	21,  // 137: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	30,  // 138: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	32,  // 139: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	12,  // 140: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	14,  // 141: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	34,  // 142: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	37,  // 143: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	44,  // 144: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	46,  // 145: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	49,  // 146: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	51,  // 147: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	53,  // 148: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	59,  // 149: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	68,  // 150: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	74,  // 151: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	77,  // 152: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	79,  // 153: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	81,  // 154: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	83,  // 155: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	85,  // 156: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 157: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 158: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	18,  // 159: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	20,  // 160: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	27,  // 161: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	22,  // 162: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	31,  // 163: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	33,  // 164: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	13,  // 165: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	15,  // 166: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	35,  // 167: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	38,  // 168: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	45,  // 169: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	47,  // 170: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	50,  // 171: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	52,  // 172: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	54,  // 173: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	60,  // 174: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	69,  // 175: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	75,  // 176: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	78,  // 177: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	80,  // 178: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	82,  // 179: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	84,  // 180: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	86,  // 181: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	157, // [157:182] is the sub-list for method output_type
+	132, // [132:157] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -7773,7 +7964,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   86,
+			NumMessages:   89,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

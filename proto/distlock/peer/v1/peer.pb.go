@@ -167,7 +167,10 @@ type AboutResponse struct {
 	// 0 from builds that do not measure it.
 	SyncNanos int64 `protobuf:"varint,10,opt,name=sync_nanos,json=syncNanos,proto3" json:"sync_nanos,omitempty"`
 	// Whether a write to its disk is in progress.
-	Writing       bool `protobuf:"varint,11,opt,name=writing,proto3" json:"writing,omitempty"`
+	Writing bool `protobuf:"varint,11,opt,name=writing,proto3" json:"writing,omitempty"`
+	// The settings that should be equal on all members, by flag name. Empty from builds
+	// that do not report them.
+	Settings      map[string]*Setting `protobuf:"bytes,12,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -279,6 +282,66 @@ func (x *AboutResponse) GetWriting() bool {
 	return false
 }
 
+func (x *AboutResponse) GetSettings() map[string]*Setting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+type Setting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Value string                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	// Identifies the content of a file. It must never be passed on to a client.
+	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Setting) Reset() {
+	*x = Setting{}
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Setting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Setting) ProtoMessage() {}
+
+func (x *Setting) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Setting.ProtoReflect.Descriptor instead.
+func (*Setting) Descriptor() ([]byte, []int) {
+	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Setting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
+func (x *Setting) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
 type DigestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log index at which the caller's digest starts. Only digests with the same
@@ -295,7 +358,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_distlock_peer_v1_peer_proto_msgTypes[4]
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +370,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_peer_v1_peer_proto_msgTypes[4]
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +383,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{4}
+	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DigestRequest) GetBegun() uint64 {
@@ -363,7 +426,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_distlock_peer_v1_peer_proto_msgTypes[5]
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +438,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_peer_v1_peer_proto_msgTypes[5]
+	mi := &file_distlock_peer_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +451,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{5}
+	return file_distlock_peer_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DigestResponse) GetIndex() uint64 {
@@ -415,7 +478,7 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"-\n" +
 	"\fAboutRequest\x12\x1d\n" +
 	"\n" +
-	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\"\xc0\x02\n" +
+	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\"\xe3\x03\n" +
 	"\rAboutResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x18\n" +
@@ -430,7 +493,14 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"sync_nanos\x18\n" +
 	" \x01(\x03R\tsyncNanos\x12\x18\n" +
-	"\awriting\x18\v \x01(\bR\awriting\"f\n" +
+	"\awriting\x18\v \x01(\bR\awriting\x12I\n" +
+	"\bsettings\x18\f \x03(\v2-.distlock.peer.v1.AboutResponse.SettingsEntryR\bsettings\x1aV\n" +
+	"\rSettingsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.distlock.peer.v1.SettingR\x05value:\x028\x01\"7\n" +
+	"\aSetting\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\tR\x05value\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"f\n" +
 	"\rDigestRequest\x12\x14\n" +
 	"\x05begun\x18\x01 \x01(\x04R\x05begun\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +
@@ -456,27 +526,31 @@ func file_distlock_peer_v1_peer_proto_rawDescGZIP() []byte {
 	return file_distlock_peer_v1_peer_proto_rawDescData
 }
 
-var file_distlock_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_distlock_peer_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_distlock_peer_v1_peer_proto_goTypes = []any{
 	(*TermRequest)(nil),    // 0: distlock.peer.v1.TermRequest
 	(*TermResponse)(nil),   // 1: distlock.peer.v1.TermResponse
 	(*AboutRequest)(nil),   // 2: distlock.peer.v1.AboutRequest
 	(*AboutResponse)(nil),  // 3: distlock.peer.v1.AboutResponse
-	(*DigestRequest)(nil),  // 4: distlock.peer.v1.DigestRequest
-	(*DigestResponse)(nil), // 5: distlock.peer.v1.DigestResponse
+	(*Setting)(nil),        // 4: distlock.peer.v1.Setting
+	(*DigestRequest)(nil),  // 5: distlock.peer.v1.DigestRequest
+	(*DigestResponse)(nil), // 6: distlock.peer.v1.DigestResponse
+	nil,                    // 7: distlock.peer.v1.AboutResponse.SettingsEntry
 }
 var file_distlock_peer_v1_peer_proto_depIdxs = []int32{
-	0, // 0: distlock.peer.v1.PeerService.Term:input_type -> distlock.peer.v1.TermRequest
-	2, // 1: distlock.peer.v1.PeerService.About:input_type -> distlock.peer.v1.AboutRequest
-	4, // 2: distlock.peer.v1.PeerService.Digest:input_type -> distlock.peer.v1.DigestRequest
-	1, // 3: distlock.peer.v1.PeerService.Term:output_type -> distlock.peer.v1.TermResponse
-	3, // 4: distlock.peer.v1.PeerService.About:output_type -> distlock.peer.v1.AboutResponse
-	5, // 5: distlock.peer.v1.PeerService.Digest:output_type -> distlock.peer.v1.DigestResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	7, // 0: distlock.peer.v1.AboutResponse.settings:type_name -> distlock.peer.v1.AboutResponse.SettingsEntry
+	4, // 1: distlock.peer.v1.AboutResponse.SettingsEntry.value:type_name -> distlock.peer.v1.Setting
+	0, // 2: distlock.peer.v1.PeerService.Term:input_type -> distlock.peer.v1.TermRequest
+	2, // 3: distlock.peer.v1.PeerService.About:input_type -> distlock.peer.v1.AboutRequest
+	5, // 4: distlock.peer.v1.PeerService.Digest:input_type -> distlock.peer.v1.DigestRequest
+	1, // 5: distlock.peer.v1.PeerService.Term:output_type -> distlock.peer.v1.TermResponse
+	3, // 6: distlock.peer.v1.PeerService.About:output_type -> distlock.peer.v1.AboutResponse
+	6, // 7: distlock.peer.v1.PeerService.Digest:output_type -> distlock.peer.v1.DigestResponse
+	5, // [5:8] is the sub-list for method output_type
+	2, // [2:5] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_distlock_peer_v1_peer_proto_init() }
@@ -490,7 +564,7 @@ func file_distlock_peer_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_peer_v1_peer_proto_rawDesc), len(file_distlock_peer_v1_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1076,12 +1076,36 @@ class SetMetadataResponse(_message.Message):
     revision: int
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
+class SettingDifference(_message.Message):
+    __slots__ = ["name", "variants"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VARIANTS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    variants: _containers.RepeatedCompositeFieldContainer[SettingVariant]
+    def __init__(self, name: _Optional[str] = ..., variants: _Optional[_Iterable[_Union[SettingVariant, _Mapping]]] = ...) -> None: ...
+
+class SettingVariant(_message.Message):
+    __slots__ = ["members", "value"]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    members: _containers.RepeatedScalarFieldContainer[str]
+    value: str
+    def __init__(self, members: _Optional[_Iterable[str]] = ..., value: _Optional[str] = ...) -> None: ...
+
+class SettingsComparison(_message.Message):
+    __slots__ = ["compared", "differences"]
+    COMPARED_FIELD_NUMBER: _ClassVar[int]
+    DIFFERENCES_FIELD_NUMBER: _ClassVar[int]
+    compared: _containers.RepeatedScalarFieldContainer[str]
+    differences: _containers.RepeatedCompositeFieldContainer[SettingDifference]
+    def __init__(self, compared: _Optional[_Iterable[str]] = ..., differences: _Optional[_Iterable[_Union[SettingDifference, _Mapping]]] = ...) -> None: ...
+
 class StatusRequest(_message.Message):
     __slots__ = []
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ["cluster_id", "history", "in_memory", "last_token", "leader", "leases", "level", "locks", "members", "node_id", "restored", "revision", "started_at", "term", "terms", "version", "waiters"]
+    __slots__ = ["cluster_id", "history", "in_memory", "last_token", "leader", "leases", "level", "locks", "members", "node_id", "restored", "revision", "settings", "started_at", "term", "terms", "version", "waiters"]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     IN_MEMORY_FIELD_NUMBER: _ClassVar[int]
@@ -1094,6 +1118,7 @@ class StatusResponse(_message.Message):
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     RESTORED_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
     STARTED_AT_FIELD_NUMBER: _ClassVar[int]
     TERMS_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
@@ -1111,12 +1136,13 @@ class StatusResponse(_message.Message):
     node_id: str
     restored: Restored
     revision: int
+    settings: SettingsComparison
     started_at: _timestamp_pb2.Timestamp
     term: int
     terms: _containers.RepeatedCompositeFieldContainer[Term]
     version: str
     waiters: int
-    def __init__(self, version: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., leader: _Optional[str] = ..., term: _Optional[int] = ..., revision: _Optional[int] = ..., last_token: _Optional[int] = ..., leases: _Optional[int] = ..., locks: _Optional[int] = ..., waiters: _Optional[int] = ..., in_memory: bool = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., started_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., restored: _Optional[_Union[Restored, _Mapping]] = ..., level: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ...) -> None: ...
+    def __init__(self, version: _Optional[str] = ..., node_id: _Optional[str] = ..., cluster_id: _Optional[str] = ..., leader: _Optional[str] = ..., term: _Optional[int] = ..., revision: _Optional[int] = ..., last_token: _Optional[int] = ..., leases: _Optional[int] = ..., locks: _Optional[int] = ..., waiters: _Optional[int] = ..., in_memory: bool = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., started_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., restored: _Optional[_Union[Restored, _Mapping]] = ..., level: _Optional[int] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., settings: _Optional[_Union[SettingsComparison, _Mapping]] = ...) -> None: ...
 
 class Term(_message.Message):
     __slots__ = ["leader", "seen_at", "term"]
