@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/pki"
 )
 
 // Result is the outcome of a check.
@@ -87,6 +88,7 @@ func (r *Report) diagnose(now time.Time) {
 	r.checkMembers(servers)
 	r.checkConsistency(servers)
 	r.checkIssuers(servers)
+	r.checkSettings(servers)
 	worst := make(map[string]Result)
 	for _, f := range r.Findings {
 		if was, ok := worst[f.About]; !ok || Compare(f.Result, was) < 0 {
@@ -155,20 +157,24 @@ func (r *Report) peerOf(node string) *Peer {
 
 // removalAdvice explains how the cluster can continue without a member.
 func (r *Report) removalAdvice(node string) string {
+	const rejoin = ", and start it again with an empty directory and --join"
 	switch {
 	case r.Leader != "":
-		return "run distlock cluster remove " + node
+		return "run distlock cluster remove " + node + rejoin
 	case r.majorityRuns():
-		return "wait for a leader, and then run distlock cluster remove " + node
+		return "wait for a leader, and then run distlock cluster remove " + node + rejoin
 	}
-	return "restart other members until there is a leader. Run distlock cluster recover only if a majority is permanently lost"
+	return "restart other members until there is a leader. " +
+		"Only if a majority is permanently lost, stop the most up-to-date survivor and run distlock cluster recover --data-dir DIR on it"
 }
 
 const noResponseFormat = "connections to %s are accepted but get no response"
 
 const startingOrHungAdvice = "check its log: it may be starting and waiting for other members; otherwise the process or machine is hung, so restart it"
 
-const bypassedAdvice = "its disk and state are not checked, and calls are slower while it is the leader; check for a firewall, or correct its --advertise-address"
+const bypassedAdvice = "its disk and state are not checked, and calls are slower while it is the leader; " + clientPortAdvice
+
+const clientPortAdvice = "check for a firewall, or correct its --address or --advertise-address"
 
 const noProxyAdvice = "give each member its own address, with no proxy in between"
 
@@ -199,11 +205,11 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		}
 		switch m := r.member(about); {
 		case responded: // this member responded at another address
-			r.add(Hint, about, check, "clients are redirected there when it is the leader; start it with an --advertise-address that they can reach", "%s", says)
+			r.add(Hint, about, check, "clients are redirected there when it is the leader; start it with an --address and --advertise-address that they can reach", "%s", says)
 		case bypassed:
 			r.add(Hint, about, check, bypassedAdvice, "%s", says)
 		case m.Healthy:
-			fail("the other members can reach it; check for a firewall, or correct its --advertise-address", "%s", says)
+			fail("the other members can reach it; "+clientPortAdvice, "%s", says)
 		default:
 			fail(do, "%s", says)
 		}
@@ -230,9 +236,11 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	case Untrusted:
 		fail("pass that CA's certificate with --tls-ca", "the certificate of %s is %s, which is not a trusted CA", s.Address, s.Shown)
 	case Misnamed:
-		fail("use one of the names in the certificate, or issue a new one: distlock cert server --host "+hostOf(s.Address), "the certificate of %s is %s, and is not valid for %s", s.Address, s.Shown, hostOf(s.Address))
+		fail(misnamedAdvice(s),
+			"the certificate of %s is %s, and is not valid for %s", s.Address, s.Shown, hostOf(s.Address))
 	case OutOfDate:
-		fail("check the local clock, or renew the certificate: distlock cert server --renew", "%s cannot be used: its certificate is valid only from %s to %s", s.Address, s.Shown.From.Format(time.RFC3339), s.Shown.Ends.Format(time.RFC3339))
+		fail("check the local clock; if it is right, "+pki.ReissueAdvice(s.Shown.leaf),
+			"%s cannot be used: its certificate is valid only from %s to %s", s.Address, s.Shown.From.Format(time.RFC3339), s.Shown.Ends.Format(time.RFC3339))
 	case NoIssuerKeys:
 		fail("check its log for why it cannot reach the issuer, or set keys to a JWKS file", "%s cannot check your token: %s", s.Address, s.Why)
 	case Unknown:
@@ -241,9 +249,22 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		fail("fix the error; if the cause is not on this machine, check the server's log", "the request to %s failed: %s", s.Address, s.Why)
 	}
 	if s.Trouble == "" && s.Shown != nil {
-		r.checkExpiry(about, "certificate", s.Shown.String(), "renew it: distlock cert server --renew", s.Shown.From, s.Shown.Ends, now)
+		r.checkExpiry(about, "certificate", s.Shown.String(), pki.ReissueAdvice(s.Shown.leaf), s.Shown.From, s.Shown.Ends, now)
 	}
 	r.checkRouting(s, about)
+}
+
+// misnamedAdvice says what to do about a certificate that is not valid for a server's address.
+func misnamedAdvice(s *Server) string {
+	rename := "use one of the names in the certificate"
+	if !s.Endpoint { // the member chose this address
+		rename = "start it with an --advertise-address that is in the certificate"
+	}
+	return rename + ", or " + pki.ReissueAdvice(s.Shown.leaf, hostOf(s.Address))
+}
+
+func peerRenewalAdvice(node string) string {
+	return "run distlock cert peer " + node + " --renew where you keep the CA, or have your own CA renew it, and copy both files to the member"
 }
 
 // checkExpiry reports how soon a certificate expires.
@@ -299,7 +320,8 @@ func (r *Report) checkRouting(s *Server, about string) {
 	host := hostOf(s.Address)
 	r.checkHost(about, host, s.Hosts)
 	if !s.Endpoint && isLoopback(host) && slices.ContainsFunc(r.Servers, func(s *Server) bool { return s.Endpoint && s.Trouble == "" && !isLocal(s) }) {
-		r.add(Wrong, about, "names", "start it with an --advertise-address that other machines can reach", "it redirects clients to %s, which is reachable only from its own machine", s.Address)
+		r.add(Wrong, about, "names", "start it with an --address that other machines can reach, and remove or correct any --advertise-address",
+			"it redirects clients to %s, which is reachable only from its own machine", s.Address)
 	}
 }
 
@@ -342,10 +364,11 @@ func (r *Report) checkPeer(p *Peer, now time.Time) {
 	case p.Trouble == "":
 		r.add(Fine, p.Node, check, "", "%s responds, with TLS", p.Address)
 		if i := slices.IndexFunc(p.Shown.Names, func(name string) bool { return strings.HasPrefix(name, peerNamePrefix) }); i >= 0 && p.Shown.Names[i] != peerNamePrefix+p.Node {
-			r.add(Wrong, p.Node, "peer certificate", "issue one for this member: distlock cert peer "+p.Node, "%s presents another member's certificate: %s", p.Address, p.Shown)
+			r.add(Wrong, p.Node, "peer certificate", "give the member its own --peer-cert and --peer-key; if it has none, create them with distlock cert peer "+p.Node,
+				"%s presents another member's certificate: %s", p.Address, p.Shown)
 			return
 		}
-		r.checkExpiry(p.Node, "peer certificate", p.Shown.String(), "renew it: distlock cert peer "+p.Node+" --renew", p.Shown.From, p.Shown.Ends, now)
+		r.checkExpiry(p.Node, "peer certificate", p.Shown.String(), peerRenewalAdvice(p.Node), p.Shown.From, p.Shown.Ends, now)
 	case p.Trouble == Silent:
 		r.add(Wrong, p.Node, check, startingOrHungAdvice, noResponseFormat, p.Address)
 	case m.Healthy && len(r.Members) > 1:
@@ -432,7 +455,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	}
 	for _, c := range h.Certificates { // for certificates that the probe could not see
 		if p := r.peerOf(node); c.To == "members" && (p == nil || p.Shown == nil) {
-			r.checkExpiry(node, "peer certificate", "as reported by the member", "renew it: distlock cert peer "+node+" --renew", time.Time{}, c.Ends, now)
+			r.checkExpiry(node, "peer certificate", "as reported by the member", peerRenewalAdvice(node), time.Time{}, c.Ends, now)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,14 +24,15 @@ func healthyReport() *Report {
 			AppliedIndex: 100, Version: "v1.0.0", Policy: "abc",
 		})
 	}
+	settings := &client.SettingsComparison{Compared: []string{"n1", "n2", "n3"}}
 	for _, m := range members {
 		shown := func(names ...string) *Shown {
-			return &Shown{Names: names, Issuer: "ca", From: now.AddDate(0, -6, 0), Ends: now.AddDate(0, 6, 0)}
+			return &Shown{Names: names, Issuer: "ca", From: now.AddDate(0, -6, 0), Ends: now.AddDate(0, 6, 0), leaf: &x509.Certificate{DNSNames: names}}
 		}
 		r.Servers = append(r.Servers, &Server{
 			Address: m.ClientAddress, Endpoint: true, Hosts: []string{"10.0.0." + m.ID[1:]}, Nodes: []string{m.ID}, Took: "1ms",
 			Shown:  shown(m.ID + ".example"),
-			Status: &client.Status{NodeID: m.ID, ClusterID: "c", Leader: "n1", Term: 7, Version: "v1.0.0", Members: members},
+			Status: &client.Status{NodeID: m.ID, ClusterID: "c", Leader: "n1", Term: 7, Version: "v1.0.0", Members: members, Settings: settings},
 			Health: &client.Health{
 				NodeID: m.ID, Digest: "d", DigestIndex: 100, DigestBegun: 1,
 				Usage: []client.Usage{{Of: "leases", Used: 1, Most: 100}, {Of: "files", Used: 50, Most: 100}},
@@ -86,6 +88,14 @@ func TestDiagnose(t *testing.T) {
 		}, []string{"hint n1 clients another cluster responds there"}},
 		"another policy":  {func(r *Report) { r.Members[2].Policy = "" }, []string{"wrong cluster policy n1 abc, n2 abc, n3 none"}},
 		"another version": {func(r *Report) { r.Members[2].Version = "v1.1.0" }, []string{"hint cluster version n3 v1.1.0"}},
+		"other tokens, seen past an older server": {func(r *Report) {
+			r.Servers[0].Status.Settings = nil
+			r.Servers[1].Status.Settings.Compared = []string{"n2", "n3"}
+			setDifference(r, "tokens", "", "")
+		}, []string{"wrong cluster tokens one file on n2, another on n3", "unseen cluster settings of n1 were not compared"}},
+		"no client CA":  {func(r *Report) { setDifference(r, "tls-client-ca", "none", "") }, []string{"wrong cluster tls-client-ca none on n2, one file on n3"}},
+		"another bound": {func(r *Report) { setDifference(r, "max-ttl", "1h", "2h") }, []string{"wrong cluster max-ttl 1h on n2, 2h on n3"}},
+		"another limit": {func(r *Report) { setDifference(r, "max-locks", "1", "2") }, []string{"hint cluster max-locks 1 on n2, 2 on n3"}},
 		"no leader": {func(r *Report) {
 			for _, s := range r.Servers {
 				s.Status.Leader = ""
@@ -239,6 +249,11 @@ func TestAdviceForLostDataDir(t *testing.T) {
 			t.Errorf("with %d voters no finding advises %q: %+v", voters, want, r.Findings)
 		}
 	}
+}
+
+func setDifference(r *Report, name, n2, n3 string) {
+	variants := []client.SettingVariant{{Members: []string{"n2"}, Value: n2}, {Members: []string{"n3"}, Value: n3}}
+	r.Servers[1].Status.Settings.Differences = []client.SettingDifference{{Name: name, Variants: variants}}
 }
 
 func setSyncTimes(r *Report, times ...time.Duration) {

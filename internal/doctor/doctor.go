@@ -8,6 +8,7 @@ package doctor
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
 	"slices"
 	"strings"
@@ -107,6 +108,7 @@ type Shown struct {
 	Issuer string    `json:"issuer"`
 	From   time.Time `json:"from"`
 	Ends   time.Time `json:"ends"`
+	leaf   *x509.Certificate
 }
 
 // Trouble is the reason why a probe failed.

@@ -273,7 +273,7 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, host string) (Troub
 }
 
 func describe(c *x509.Certificate) *Shown {
-	return &Shown{Names: pki.Names(c), Issuer: c.Issuer.CommonName, From: c.NotBefore.UTC(), Ends: c.NotAfter.UTC()}
+	return &Shown{Names: pki.Names(c), Issuer: c.Issuer.CommonName, From: c.NotBefore.UTC(), Ends: c.NotAfter.UTC(), leaf: c}
 }
 
 // probePeer examines a member's peer port. It only attempts a TLS handshake, which the member

@@ -1,0 +1,95 @@
+package doctor
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/distlock/distlock/client"
+)
+
+// accessFiles are the settings that name a file which decides who may call. A server reloads them.
+var accessFiles = []string{"policy", "tokens", "issuers", "tls-client-ca", "tls-trust-domain"}
+
+// requestRules are the other settings that make one member reject what another accepts, at any load.
+var requestRules = []string{"tls-mode", "tls-client-auth", "min-ttl", "max-ttl"}
+
+// IsAccessFile reports whether a difference is in a file that decides who may call.
+func IsAccessFile(d client.SettingDifference) bool { return slices.Contains(accessFiles, d.Name) }
+
+// Differences returns the settings on which the members disagree, except for the policy. Compare that
+// through the member list, which older servers also report.
+func Differences(s client.Status) []client.SettingDifference {
+	if s.Settings == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.Settings.Differences), func(d client.SettingDifference) bool { return d.Name == "policy" })
+}
+
+// DescribeDifference says which members have which variant of a setting.
+func DescribeDifference(d client.SettingDifference) string {
+	var list []string
+	files := 0
+	for _, v := range d.Variants {
+		file := "one file"
+		if files > 0 {
+			file = "another"
+		}
+		if v.Value == "" {
+			files++
+		}
+		list = append(list, cmp.Or(v.Value, file)+" on "+strings.Join(v.Members, " and "))
+	}
+	return "the members differ in --" + d.Name + ": " + strings.Join(list, ", ")
+}
+
+// differenceAdvice does not favor the majority, because a revocation may have reached only one member.
+func differenceAdvice(d client.SettingDifference) string {
+	const copyFile = "copy the current file to every member, which reloads it within ten seconds. " +
+		"If the difference remains, look for a failed reload in its log, or restart it with the flag that it lacks"
+	switch {
+	case d.Name == "tokens":
+		return "a revoked token works on any member that still lists it, so " + copyFile
+	case IsAccessFile(d), d.Name == "peer-ca":
+		return copyFile
+	}
+	return "set the same --" + d.Name + " on all members, and restart those that you changed, one at a time"
+}
+
+// checkSettings reports the comparison by the server that compared the most members, because the
+// most up-to-date one may be too old to compare any. It must run after checkIssuers.
+func (r *Report) checkSettings(servers map[string]*Server) {
+	var best client.Status
+	var compared []string
+	for _, node := range slices.Sorted(maps.Keys(servers)) {
+		s := servers[node].Status
+		if s.ClusterID == r.ClusterID && s.Settings != nil && len(s.Settings.Compared) > len(compared) {
+			best, compared = *s, s.Settings.Compared
+		}
+	}
+	differences := Differences(best)
+	for _, d := range differences {
+		if slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.About == Cluster && f.Check == d.Name }) {
+			continue // checkIssuers has reported it in more detail
+		}
+		result := Hint
+		if IsAccessFile(d) || slices.Contains(requestRules, d.Name) {
+			result = Wrong
+		}
+		r.add(result, Cluster, d.Name, differenceAdvice(d), "%s", DescribeDifference(d))
+	}
+	if len(differences) == 0 && len(compared) > 1 {
+		r.add(Fine, Cluster, "settings", "", "tokens, issuers, CAs and limits are the same on %s", strings.Join(compared, ", "))
+	}
+	var skipped []string
+	for _, m := range r.Members {
+		if m.Version != "" && !slices.Contains(compared, m.ID) {
+			skipped = append(skipped, m.ID)
+		}
+	}
+	if len(skipped) > 0 && len(r.Members) > 1 {
+		r.add(Unseen, Cluster, "settings", "upgrade all members, or compare their files and flags yourself",
+			"the tokens, CAs and limits of %s were not compared, which requires a newer server version", strings.Join(skipped, ", "))
+	}
+}
