@@ -179,14 +179,14 @@ func (r policyParser) binding(n *yaml.Node) error {
 		}
 		b.role = r.p.roles[i]
 	}
-	if b.principals, err = parsePrincipals(n, f["principals"], "a binding"); err != nil {
+	if b.principals, err = r.principals(n, f["principals"], "a binding"); err != nil {
 		return err
 	}
 	r.p.bindings = append(r.p.bindings, b)
 	return nil
 }
 
-func parsePrincipals(parent, n *yaml.Node, what string) (list []Pattern, err error) {
+func (r policyParser) principals(parent, n *yaml.Node, what string) (list []Pattern, err error) {
 	if isEmpty(n) {
 		return nil, errorAt(parent, `%s needs principals, for example ["cert:alice", "token:ci"]`, what)
 	}
@@ -200,6 +200,7 @@ func parsePrincipals(parent, n *yaml.Node, what string) (list []Pattern, err err
 			return errorAt(n, "%v", err)
 		}
 		list = append(list, p)
+		r.p.mentions = append(r.p.mentions, mention{text: s, line: n.Line, pattern: p})
 		return nil
 	})
 	return list, err
@@ -211,7 +212,7 @@ func (r policyParser) capsEntry(n *yaml.Node) error {
 		return err
 	}
 	c := capsEntry{line: n.Line}
-	if c.principals, err = parsePrincipals(n, f["principals"], "a caps entry"); err != nil {
+	if c.principals, err = r.principals(n, f["principals"], "a caps entry"); err != nil {
 		return err
 	}
 	if err := cmp.Or(

@@ -123,6 +123,7 @@ type Policy struct {
 	caps     []capsEntry
 	limits   []HoldLimit
 	mistakes []error
+	mentions []mention
 	hash     string
 
 	mu     sync.RWMutex

@@ -45,6 +45,15 @@ func KeyFiles(file string) (list []string) {
 	return list
 }
 
+// Names returns the names of the issuers in a file, or nil if it is invalid.
+func Names(file string) (list []string) {
+	entries, _ := readEntries(file)
+	for _, e := range entries {
+		list = append(list, e.name)
+	}
+	return list
+}
+
 func readEntries(file string) ([]entry, error) {
 	text, err := userfile.ReadWhole(file)
 	if err != nil {

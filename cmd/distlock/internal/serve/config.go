@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -27,6 +28,9 @@ func configCheckCommand() *cobra.Command {
 serve --config FILE' would with the same flags and environment variables. Only
 an actual start can show whether a listen address is local and available.
 
+Settings and files that probably do not work together cause a warning on
+standard error. Warnings do not change the exit code.
+
 This command changes nothing, and does not start or contact a server.`,
 		Example: `  distlock config check distlock.yaml
   distlock config check distlock.yaml --node-id n2`,
@@ -35,7 +39,15 @@ This command changes nothing, and does not start or contact a server.`,
 			if errs := f.check(cmd.Flags()); errs != nil {
 				return &cmdline.ExitError{Code: cmdline.ExitFailed, Err: errs}
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: valid, %s\n", output.Printable(args[0]), output.Pluralize(f.file.keyCount, "setting"))
+			summary, warnings := output.Pluralize(f.file.keyCount, "setting"), f.allWarnings(time.Now())
+			for _, warning := range warnings {
+				cmdline.Notify("warning: %v", warning)
+			}
+			if len(warnings) > 0 {
+				cmdline.FlushStderr(time.Second) // so that the summary comes last
+				summary += ", " + output.Pluralize(len(warnings), "warning")
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: valid, %s\n", output.Printable(args[0]), summary)
 			return err
 		},
 	}

@@ -151,6 +151,7 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 		}
 		return f.file.annotate(err)
 	}
+	f.logWarnings(time.Now())
 	if os.Getenv("GOGC") == "" {
 		setGCPercent()
 		go releaseIdleMemory(s.Tidy)

@@ -86,6 +86,7 @@ var allowedImports = map[string][]string{
 	"cmd/distlock/internal/output":     {"cmd/distlock/internal/cmdline", "internal/escape", "internal/supervise"},
 	"cmd/distlock/internal/serve": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/output", "internal/duration", "internal/escape", "internal/server", "internal/userfile", "internal/yamlfile",
+		"internal/auth", "internal/issuers", "internal/pki", "internal/tlsfiles",
 	},
 	"internal/demo":      {"client", "internal/server", "fence", "fence/filefence"},
 	"internal/doctor":    {"proto/reason", "internal/connerr", "client", "internal/pki", "internal/tlsfiles"},
