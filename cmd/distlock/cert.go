@@ -71,7 +71,8 @@ func (c *certFlags) warnOfDroppedHosts(w pki.Written, command string) {
 		return
 	}
 	restore := c.suggest(command + " --renew --add-host " + quoteIfNeeded(strings.Join(w.Dropped, ",")))
-	cmdline.Notify("warning: %s is no longer valid for %s, because --host replaces all hosts; to keep them, run: %s", w.Cert, strings.Join(w.Dropped, ", "), restore)
+	cmdline.Notify("warning: %s is no longer valid for %s, because --host replaces all hosts; to keep them, run: %s",
+		w.Cert, strings.Join(w.Dropped, ", "), restore)
 }
 
 func (c *certFlags) addDir(cmd *cobra.Command) {

@@ -205,7 +205,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		}
 		switch m := r.member(about); {
 		case responded: // this member responded at another address
-			r.add(Hint, about, check, "clients are redirected there when it is the leader; start it with an --address and --advertise-address that they can reach", "%s", says)
+			r.add(Hint, about, check, "clients are redirected there when it is the leader; "+clientPortAdvice, "%s", says)
 		case bypassed:
 			r.add(Hint, about, check, bypassedAdvice, "%s", says)
 		case m.Healthy:
@@ -364,7 +364,8 @@ func (r *Report) checkPeer(p *Peer, now time.Time) {
 	case p.Trouble == "":
 		r.add(Fine, p.Node, check, "", "%s responds, with TLS", p.Address)
 		if i := slices.IndexFunc(p.Shown.Names, func(name string) bool { return strings.HasPrefix(name, peerNamePrefix) }); i >= 0 && p.Shown.Names[i] != peerNamePrefix+p.Node {
-			r.add(Wrong, p.Node, "peer certificate", "give the member its own --peer-cert and --peer-key; if it has none, create them with distlock cert peer "+p.Node,
+			r.add(Wrong, p.Node, "peer certificate",
+				"give the member its own --peer-cert and --peer-key; if it has none, create them with distlock cert peer "+p.Node,
 				"%s presents another member's certificate: %s", p.Address, p.Shown)
 			return
 		}

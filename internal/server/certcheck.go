@@ -42,7 +42,8 @@ func checkCAs(m *tlsfiles.Material, subjects string) error {
 
 // checkPeerCertificates verifies this member's certificate the way the other members will.
 func (s *tlsState) checkPeerCertificates(m *tlsfiles.Material, cfg *Config) (err error) {
-	if err := checkUsage(m, "a peer certificate; create one with 'distlock cert peer NODE'", x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth); err != nil {
+	if err := checkUsage(m, "a peer certificate; create one with 'distlock cert peer NODE'",
+		x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth); err != nil {
 		return err
 	}
 	if err := checkCAs(m, "members"); err != nil {

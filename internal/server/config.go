@@ -337,7 +337,9 @@ func (c *Config) checkMember() error {
 		return fieldErrorf("{ElectionTimeout} must be between 50ms and 1m, got %v", c.ElectionTimeout)
 	}
 	if field, remote := c.remotePeerAddress(); remote != "" && c.PeerCert+c.PeerKey+c.PeerCA == "" && !c.InsecurePeers {
-		return fieldErrorf("other machines can reach {"+field+"} %s, and without certificates any of them can act as a member; set {PeerCert}, {PeerKey} and {PeerCA} (create them with 'distlock cert peer NODE'), or use {InsecurePeers} on a private network", remote)
+		return fieldErrorf("other machines can reach {"+field+"} %s, and without certificates any of them can act as a member; "+
+			"set {PeerCert}, {PeerKey} and {PeerCA} (create them with 'distlock cert peer NODE'), "+
+			"or use {InsecurePeers} on a private network", remote)
 	}
 	return nil
 }
