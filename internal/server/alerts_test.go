@@ -172,6 +172,16 @@ func TestEveryAlertFires(t *testing.T) {
 				t.Error("the member that differs has not stopped")
 			}
 		})
+		inject("SettingsDiffer", func(t *testing.T, f *fault) {
+			all := rig.StartThree(t, func(c *server.Config) {
+				c.Clock = clockwork.NewRealClock()
+				if c.NodeID == "n3" {
+					c.Bounds.MaxTTL = time.Hour
+				}
+			})
+			time.Sleep(server.PollInterval)
+			f.after = scrapeUntil(all.Leader(), "distlock_differing_settings 1")
+		})
 		inject("DiskFull", func(t *testing.T, f *fault) {
 			r := startLeader(t, rig.Durable(t.TempDir()), func(c *server.Config) {
 				c.SetDiskSpace(func(string) (free, size uint64) { return 500 << 20, 100 << 30 })

@@ -42,6 +42,15 @@ groups:
           description: The member has stopped permanently. The cause is faulty memory, a faulty disk or a bug.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberdiffers
 
+      - alert: DistlockSettingsDiffer
+        expr: max by (job) (distlock_differing_settings) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The members of {{ $labels.job }} have different settings
+          description: One member may accept what another rejects, such as a revoked token. Run distlock doctor.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocksettingsdiffer
+
       - alert: DistlockLeaderChanges
         expr: quantile by (job) (0.5, delta(distlock_term[15m])) > 4 # the median, because a new member starts at term 0
         labels: {severity: ticket}
