@@ -31,8 +31,8 @@ type Explanation struct {
 	Parties []Party  // at most 100
 	Roots   []int    // the holders at which the chains end
 	// Cycle is the first cycle found: each party waits for the next, and the last for the first.
-	// It is not a deadlock if a hold and a wait under one lease belong to independent threads, or
-	// if a holder outside the cycle can free enough permits.
+	// It is not a deadlock if a hold and its wait belong to independent threads, or if a holder
+	// outside the cycle can free enough permits.
 	Cycle    []int
 	Revision uint64
 }
@@ -52,8 +52,12 @@ type Party struct {
 	Recall         *Recall       // nil unless the hold has been recalled
 	HoldRemaining  time.Duration // what is left of the maximum hold time; 0 for none
 	Blockers       []Blocker     // for a waiter, up to 4 locks that cannot be granted to it
-	Waits          []int         // for a holder, up to 4 waiting requests of the same actor or lease
+	Waits          []int         // for a holder, up to 4 waiting requests of the same actor or lease, or of a nested `distlock run`
 	Truncated      bool          // a size limit was reached, so some of its edges may be missing
+
+	// WaitsInferred means that Waits are a guess: they only have the holder's owner and principal.
+	// If they belong to another thread or process, the chain ends at this holder.
+	WaitsInferred bool
 }
 
 // Blocker is a lock that cannot be granted to a waiter.
@@ -92,8 +96,8 @@ var waitReasons = map[pb.WaitReason]WaitReason{
 	pb.WaitReason_WAIT_REASON_OTHER_LOCK: WaitOtherLock,
 }
 
-// Renewal says whether a party is renewing its lease. It is "" in a stale read, and while the
-// party is younger than half its TTL.
+// Renewal says whether a party is renewing its lease. It is "" in a stale read, while the
+// party is younger than half its TTL, and until its first renewal after a recent restart or failover.
 type Renewal string
 
 // The known states of renewal.
@@ -116,7 +120,7 @@ func party(p *pb.Party) Party {
 		Name: p.GetName(), Token: fence.Token(p.GetToken()), LeaseID: p.GetLeaseId(), Owner: p.GetOwner(), Principal: p.GetPrincipal(),
 		Shared: p.GetMode() == pb.Mode_MODE_SHARED, Permits: p.GetPermits(), Since: timeOf(p.GetSince()), Renewal: renewalStates[p.GetRenewal()],
 		LeaseRemaining: p.GetLeaseRemaining().AsDuration(), Recall: recall(p.GetRecall()), HoldRemaining: p.GetHoldRemaining().AsDuration(),
-		Blockers: mapSlice(p.GetBlockers(), blocker), Waits: intList(p.GetWaits()), Truncated: p.GetTruncated(),
+		Blockers: mapSlice(p.GetBlockers(), blocker), Waits: intList(p.GetWaits()), Truncated: p.GetTruncated(), WaitsInferred: p.GetWaitsInferred(),
 	}
 }
 
@@ -146,7 +150,7 @@ func (p Party) MarshalJSON() ([]byte, error) {
 		field{"name", p.Name}, field{"token", uint64(p.Token)}, field{"leaseId", p.LeaseID}, field{"owner", p.Owner}, field{"principal", p.Principal},
 		modeField(p.Shared), field{"permits", p.Permits}, timeField("since", p.Since), field{"renewal", p.Renewal},
 		durationField("leaseRemaining", p.LeaseRemaining), pointerField("recall", p.Recall), durationField("holdRemaining", p.HoldRemaining),
-		listField("blockers", p.Blockers), listField("waits", p.Waits), field{"truncated", p.Truncated},
+		listField("blockers", p.Blockers), listField("waits", p.Waits), field{"truncated", p.Truncated}, field{"waitsInferred", p.WaitsInferred},
 	)
 }
 

@@ -273,7 +273,8 @@ func (WaitReason) EnumDescriptor() ([]byte, []int) {
 type Party_Renewal int32
 
 const (
-	// Unknown, because the read is stale or the party is younger than half its TTL.
+	// Unknown, because the read is stale, the party is younger than half its TTL, or it has
+	// not renewed since a recent restart or failover.
 	Party_RENEWAL_UNSPECIFIED Party_Renewal = 0
 	Party_RENEWAL_ON_TIME     Party_Renewal = 1
 	// More than half the TTL has passed without a renewal.
@@ -2212,8 +2213,8 @@ type ExplainResponse struct {
 	// The holders at which the chains end, because they wait for nothing that the caller may read.
 	Roots []uint32 `protobuf:"varint,5,rep,packed,name=roots,proto3" json:"roots,omitempty"`
 	// The first cycle found: each party waits for the next, and the last for the first. It is
-	// not a deadlock if a hold and a wait under one lease belong to independent threads, or if
-	// a holder outside the cycle can free enough permits.
+	// not a deadlock if a hold and its wait belong to independent threads, or if a holder
+	// outside the cycle can free enough permits.
 	Cycle         []uint32 `protobuf:"varint,6,rep,packed,name=cycle,proto3" json:"cycle,omitempty"`
 	Revision      uint64   `protobuf:"varint,7,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2322,11 +2323,15 @@ type Party struct {
 	HoldRemaining *durationpb.Duration `protobuf:"bytes,12,opt,name=hold_remaining,json=holdRemaining,proto3" json:"hold_remaining,omitempty"`
 	// For a waiter, up to 4 of its locks that cannot be granted to it.
 	Blockers []*Blocker `protobuf:"bytes,13,rep,name=blockers,proto3" json:"blockers,omitempty"`
-	// For a holder, up to 4 waiting requests of the same actor, or of the same lease unless
-	// they name different actors.
+	// For a holder, up to 4 waiting requests: those of the same actor, of the same lease unless
+	// they name different actors, and of a `distlock run` nested in it. If it has none of these,
+	// they may be inferred from its owner.
 	Waits []uint32 `protobuf:"varint,14,rep,packed,name=waits,proto3" json:"waits,omitempty"`
 	// A size limit was reached: it may have more blockers or waits, or a blocker lacks parties.
-	Truncated     bool `protobuf:"varint,15,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Truncated bool `protobuf:"varint,15,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// The waits are a guess: they only have the holder's owner and principal, and began after
+	// its grant. If they belong to another thread or process, the chain ends at this holder.
+	WaitsInferred bool `protobuf:"varint,16,opt,name=waits_inferred,json=waitsInferred,proto3" json:"waits_inferred,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2462,6 +2467,13 @@ func (x *Party) GetWaits() []uint32 {
 func (x *Party) GetTruncated() bool {
 	if x != nil {
 		return x.Truncated
+	}
+	return false
+}
+
+func (x *Party) GetWaitsInferred() bool {
+	if x != nil {
+		return x.WaitsInferred
 	}
 	return false
 }
@@ -7185,7 +7197,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\aparties\x18\x04 \x03(\v2\x12.distlock.v1.PartyR\aparties\x12\x14\n" +
 	"\x05roots\x18\x05 \x03(\rR\x05roots\x12\x14\n" +
 	"\x05cycle\x18\x06 \x03(\rR\x05cycle\x12\x1a\n" +
-	"\brevision\x18\a \x01(\x04R\brevision\"\x8d\x05\n" +
+	"\brevision\x18\a \x01(\x04R\brevision\"\xb4\x05\n" +
 	"\x05Party\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -7202,7 +7214,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0ehold_remaining\x18\f \x01(\v2\x19.google.protobuf.DurationR\rholdRemaining\x120\n" +
 	"\bblockers\x18\r \x03(\v2\x14.distlock.v1.BlockerR\bblockers\x12\x14\n" +
 	"\x05waits\x18\x0e \x03(\rR\x05waits\x12\x1c\n" +
-	"\ttruncated\x18\x0f \x01(\bR\ttruncated\"I\n" +
+	"\ttruncated\x18\x0f \x01(\bR\ttruncated\x12%\n" +
+	"\x0ewaits_inferred\x18\x10 \x01(\bR\rwaitsInferred\"I\n" +
 	"\aRenewal\x12\x17\n" +
 	"\x13RENEWAL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fRENEWAL_ON_TIME\x10\x01\x12\x10\n" +

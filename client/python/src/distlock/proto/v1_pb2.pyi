@@ -863,7 +863,7 @@ class Obstacle(_message.Message):
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Party(_message.Message):
-    __slots__ = ["blockers", "hold_remaining", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits"]
+    __slots__ = ["blockers", "hold_remaining", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits", "waits_inferred"]
     class Renewal(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = []
     BLOCKERS_FIELD_NUMBER: _ClassVar[int]
@@ -884,6 +884,7 @@ class Party(_message.Message):
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TRUNCATED_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_INFERRED_FIELD_NUMBER: _ClassVar[int]
     blockers: _containers.RepeatedCompositeFieldContainer[Blocker]
     hold_remaining: _duration_pb2.Duration
     lease_id: int
@@ -899,7 +900,8 @@ class Party(_message.Message):
     token: int
     truncated: bool
     waits: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: bool = ...) -> None: ...
+    waits_inferred: bool
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: bool = ..., waits_inferred: bool = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ["asked_limit", "by", "by_principal", "cause", "circle", "current_token", "ended_at", "field", "granted_since", "last_token", "lease_id", "limit", "name", "obstacles", "reason", "reason_given", "revision", "token"]
