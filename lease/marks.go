@@ -161,8 +161,11 @@ func (l *loop) needsMark(t *timer, now time.Duration) bool {
 // term. Such a lease is marked before a leadership transfer, and so is every maximum and
 // minimum hold time.
 func (l *loop) stale(t *timer, now time.Duration) bool {
-	return t.kind == timerHold || t.kind == timerMinHold || t.deadline <= saturatingAdd(l.ledSince, t.span) || t.deadline-now < t.span-t.span/3
+	return t.kind == timerHold || t.kind == timerMinHold || l.isInherited(t) || t.deadline-now < t.span-t.span/3
 }
+
+// isInherited reports whether a timer still has the deadline that it got when this leadership began.
+func (l *loop) isInherited(t *timer) bool { return t.deadline <= saturatingAdd(l.ledSince, t.span) }
 
 // prepareTransfer prepares for a leadership transfer, or cancels it if leaving is nil.
 func (l *loop) prepareTransfer(leaving chan<- struct{}) {

@@ -216,14 +216,16 @@ func (r *LeaseRequest) task(*Manager) (task, error) {
 // leaseTimes is an operation that fills in the remaining times of leases. Its success
 // also confirms that this node leads. After an error the loop may still write to it.
 type leaseTimes []struct {
-	id   ID
-	left time.Duration
+	id        ID
+	left      time.Duration
+	inherited bool
 }
 
 func (times leaseTimes) task(*Manager) (task, error) {
 	return newConfirmation(0, func(l *loop, _ *Reply) {
 		for i := range times {
-			times[i].left = l.timeLeft(times[i].id)
+			t := l.leases[times[i].id]
+			times[i].left, times[i].inherited = l.timeLeft(times[i].id), t != nil && l.isInherited(t)
 		}
 	}), nil
 }

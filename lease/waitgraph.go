@@ -21,6 +21,8 @@ type WaitTimes struct {
 	Recall time.Duration // 0 unless the hold is recalled
 	Hold   time.Duration // 0 without a maximum hold time
 	Delays []Blocked     // by blocker
+
+	Inherited bool // the lease predates this leader, and has not been renewed since
 }
 
 func (v *view) Explain(ctx context.Context, name string, readable func(name string) bool) (WaitGraph, error) {
@@ -29,9 +31,9 @@ func (v *view) Explain(ctx context.Context, name string, readable func(name stri
 	}
 	g := WaitGraph{WaitGraph: v.WaitGraph(name, readable)}
 	g.Info = v.m.withTimes(g.Lock)
-	leases := make([]LeaseInfo, len(g.Nodes))
+	leases := make(leaseTimes, len(g.Nodes))
 	for i, n := range g.Nodes {
-		leases[i].ID = n.Lease
+		leases[i].id = n.Lease
 		holder := []machine.Holder{n.Holder}
 		times := WaitTimes{Recall: v.m.recallsLeft(holder)[n.Token], Hold: v.m.holdsLeft(holder)[n.Token]}
 		times.Age = v.m.clock.Since(time.Unix(0, n.Since))
@@ -40,11 +42,14 @@ func (v *view) Explain(ctx context.Context, name string, readable func(name stri
 		}
 		g.Times = append(g.Times, times)
 	}
-	if err := v.Confirm(ctx, leases); err != nil {
+	if v.stale {
+		return g, nil
+	}
+	if _, err := v.m.Do(ctx, leases); err != nil {
 		return WaitGraph{}, err
 	}
 	for i := range leases {
-		g.Times[i].Lease = leases[i].Remaining
+		g.Times[i].Lease, g.Times[i].Inherited = leases[i].left, leases[i].inherited
 	}
 	return g, nil
 }

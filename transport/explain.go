@@ -54,13 +54,14 @@ func (c *caller) mayRead(name string, stale bool) error {
 }
 
 // renewalOf judges a lease by its remaining time. Clients renew after a third of the TTL, so a
-// party that is younger than half the TTL may not have renewed yet.
+// party that is younger than half the TTL may not have renewed yet. An inherited lease has its
+// time from the change of leader, which says nothing about its client.
 func renewalOf(n *machine.WaitNode, times lease.WaitTimes) pb.Party_Renewal {
 	half := time.Duration(n.TTL) / 2
 	switch {
 	case times.Lease < half:
 		return pb.Party_RENEWAL_LATE
-	case times.Age > half:
+	case times.Age > half && !times.Inherited:
 		return pb.Party_RENEWAL_ON_TIME
 	}
 	return pb.Party_RENEWAL_UNSPECIFIED

@@ -6,8 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"google.golang.org/grpc/codes"
 
+	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -44,6 +46,36 @@ func TestExplainHidesUnreadableLocks(t *testing.T) {
 			_, err := g.Locks().Explain(ann, &pb.ExplainRequest{Name: "b/secret", Consistency: consistency})
 			rig.CheckError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
 		}
+	})
+}
+
+// TestExplainAfterFailover checks that the time which a new leader gives a lease is no renewal.
+func TestExplainAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := rig.StartThree(t, func(c *server.Config) { c.Clock = clockwork.NewRealClock() })
+		old := all.Leader()
+		live := old.Acquire("live", time.Minute)
+		old.Acquire("dead", time.Minute)
+		time.Sleep(15 * time.Second) // too early for a mark
+		if err := old.Stop(); err != nil {
+			t.Fatal(err)
+		}
+		leader := all[1:].Leader()
+		check := func(name string, want pb.Party_Renewal) {
+			t.Helper()
+			got, err := leader.Locks().Explain(rig.Soon(t), &pb.ExplainRequest{Name: name})
+			if err != nil || len(got.GetParties()) != 1 || got.GetParties()[0].GetRenewal() != want {
+				t.Errorf("%s: got %v, %v, want one holder with %v", name, got, err, want)
+			}
+		}
+		time.Sleep(20 * time.Second)
+		if _, err := leader.Leases().KeepAlive(rig.Soon(t), &pb.KeepAliveRequest{LeaseIds: []uint64{live.GetLeaseId()}}); err != nil {
+			t.Fatal(err)
+		}
+		check("live", pb.Party_RENEWAL_ON_TIME)
+		check("dead", pb.Party_RENEWAL_UNSPECIFIED)
+		time.Sleep(15 * time.Second)
+		check("dead", pb.Party_RENEWAL_LATE)
 	})
 }
 
