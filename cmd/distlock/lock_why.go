@@ -24,8 +24,11 @@ func whyCommand() *cobra.Command {
 command that recalls the holder at its end. For a closed lock, show the command
 that opens it.
 
-A holder counts as waiting if its lease or its actor is waiting. The chain stops
-at locks that you may not read.`,
+A holder counts as waiting if its lease, its actor or a run nested in it is
+waiting. Otherwise, a later request with the same owner counts, and the step is
+marked as inferred, because it may belong to another thread or process. Nothing
+is inferred from a request for a lock that its owner holds, or if the owner
+waits for more than 4 locks. The chain stops at locks that you may not read.`,
 		Example: `  distlock lock why orders/42`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			e, err := c.Explain(cmd.Context(), args[0], r.readOptions()...)
@@ -53,6 +56,7 @@ func writeRecallAdvice(w io.Writer, e client.Explanation, flags []string) {
 	if len(e.Waiters) == 0 {
 		return
 	}
+	writeInferenceWarning(w, e)
 	if holders := holdersAmong(e, e.Cycle); len(holders) > 0 {
 		fmt.Fprintf(w, "\nPossible deadlock: the chain leads back to %s.", partyName(holders[0]))
 		writeRecallCommands(w, holders, flags)
@@ -66,6 +70,39 @@ func writeRecallAdvice(w io.Writer, e client.Explanation, flags []string) {
 		fmt.Fprintf(w, "\nThe chains end at %d holders.", len(roots))
 		writeRecallCommands(w, roots, flags)
 	}
+}
+
+// writeInferenceWarning says what to check before following advice that rests on a guess.
+func writeInferenceWarning(w io.Writer, e client.Explanation) {
+	var names []string
+	for _, i := range chainParties(e) {
+		if p := e.Parties[i]; p.WaitsInferred && !slices.Contains(names, partyName(p)) {
+			names = append(names, partyName(p))
+		}
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(w, "\nCheck the inferred steps first: if independent threads or processes share the owner %s,\nthe chain may end there instead.\n",
+			strings.Join(names, " or "))
+	}
+}
+
+// chainParties returns the lock's waiters and all that they wait for. It omits a shared holder
+// that blocks nobody.
+func chainParties(e client.Explanation) []int {
+	found := slices.Clone(e.Waiters)
+	for at := 0; at < len(found); at++ {
+		p := e.Parties[found[at]]
+		next := slices.Clone(p.Waits)
+		for _, k := range p.Blockers {
+			next = append(next, k.Parties...)
+		}
+		for _, i := range next {
+			if !slices.Contains(found, i) {
+				found = append(found, i)
+			}
+		}
+	}
+	return found
 }
 
 func holdersAmong(e client.Explanation, parties []int) (holders []client.Party) {

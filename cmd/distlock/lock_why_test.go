@@ -45,6 +45,12 @@ func (s waitScene) check(err error) {
 	}
 }
 
+// nest acquires or waits for a lock under a lease of its own, as clients do by default.
+func (s waitScene) nest(owner, name string) {
+	go s.Acquire(s.t.Context(), name, client.Owner(owner))
+	synctest.Wait()
+}
+
 // whyCases give the output of `lock why a`.
 var whyCases = []struct {
 	name  string
@@ -145,6 +151,50 @@ bob has waited 0s for a
 Possible deadlock: the chain leads back to ann. To recall one of the holds:
   distlock lock recall a --token 1
   distlock lock recall b --token 2`},
+	{"inferred step", func(s waitScene) {
+		s.nest("import", "b")
+		s.nest("billing", "a")
+		s.nest("billing", "b")
+		s.nest("report", "a")
+	}, time.Minute, `
+report has waited 1m0s for a
+└─ held by billing (token 2) for 1m0s, renewing normally
+   └─ inferred from the owner: waits for b
+      └─ held by import (token 1) for 1m0s, renewing normally
+
+Check the inferred steps first: if independent threads or processes share the owner billing,
+the chain may end there instead.
+
+The chain ends at import. To recall the lock:
+  distlock lock recall b --token 1`},
+	{"inferred cycle", func(s waitScene) {
+		s.nest("ann", "a")
+		s.nest("bob", "b")
+		s.nest("ann", "b")
+		s.nest("bob", "a")
+	}, 0, `
+bob has waited 0s for a
+└─ held by ann (token 1) for 0s, with 30s left on its lease
+   └─ inferred from the owner: waits for b
+      └─ held by bob (token 2) for 0s, with 30s left on its lease
+         └─ inferred from the owner: waits for a (see above)
+
+Check the inferred steps first: if independent threads or processes share the owner ann or bob,
+the chain may end there instead.
+
+Possible deadlock: the chain leads back to ann. To recall one of the holds:
+  distlock lock recall a --token 1
+  distlock lock recall b --token 2`},
+	{"a fleet that takes turns", func(s waitScene) {
+		for _, name := range []string{"a", "b", "a", "b"} {
+			s.nest("worker", name)
+		}
+	}, 0, `
+worker has waited 0s for a
+└─ held by worker (token 1) for 0s, with 30s left on its lease
+
+The chain ends at worker. To recall the lock:
+  distlock lock recall a --token 1`},
 }
 
 func TestWhy(t *testing.T) {

@@ -204,10 +204,14 @@ func (t waitTrees) holder(i int) branch {
 			if len(w.Blockers) > 0 {
 				name = cmp.Or(w.Blockers[0].Name, name)
 			}
-			if len(p.Waits) == 1 {
-				return t.waiter(wait, name).prefixed(b.text + ", which waits for ")
+			switch tree := t.waiter(wait, name); {
+			case p.WaitsInferred:
+				b.children = append(b.children, tree.prefixed("inferred from the owner: waits for "))
+			case len(p.Waits) == 1:
+				return tree.prefixed(b.text + ", which waits for ")
+			default:
+				b.children = append(b.children, tree.prefixed("waits for "))
 			}
-			b.children = append(b.children, t.waiter(wait, name).prefixed("waits for "))
 		}
 		return b
 	})
@@ -223,7 +227,7 @@ func holdState(p client.Party) (text string) {
 	switch {
 	case p.Renewal == client.RenewalLate:
 		text += ", not renewing: its lease expires in " + output.Duration(p.LeaseRemaining)
-	case text != "" || len(p.Waits) > 0:
+	case text != "", len(p.Waits) > 0 && !p.WaitsInferred:
 	case p.Renewal == client.RenewalOnTime:
 		text = ", renewing normally"
 	case p.LeaseRemaining > 0:

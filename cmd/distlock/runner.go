@@ -48,6 +48,7 @@ type runner struct {
 // for the lock. It covers a signal that arrives before the supervisor takes over signal handling.
 func (o *runOptions) run(cmd *cobra.Command) error {
 	cmdline.CatchSIGPIPE()
+	o.request.metadata = withEnclosingHolds(o.request.metadata, enclosingLocks())
 	if err := o.parse(cmd); err != nil {
 		return err
 	}

@@ -7,10 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -18,7 +16,6 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/fence"
 )
 
 // acquire waits for the lock and reports what it is waiting for. A signal cancels the wait.
@@ -80,17 +77,12 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 	}
 }
 
-// heldLocksEnv is the environment variable that lists the locks held by all enclosing runs. Each
-// line has a lease ID, a token and a quoted lock name.
-const heldLocksEnv = "DISTLOCK_HELD"
-
 // checkSelfDeadlock fails if an enclosing run holds one of the requested locks, because that run
 // will not release it until this command exits.
 func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error {
-	for held := range strings.Lines(os.Getenv(heldLocksEnv)) {
-		var lease, token uint64
-		var name string
-		if n, _ := fmt.Sscanf(held, "%d %d %q", &lease, &token, &name); n != 3 || !slices.Contains(r.names, name) {
+	for _, held := range enclosingLocks() {
+		lease, token, name := held.leaseID, held.token, held.name
+		if !slices.Contains(r.names, name) {
 			continue
 		}
 		k, err := c.Get(ctx, name)
@@ -98,12 +90,12 @@ func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error 
 			return nil // the acquisition will report the error
 		}
 		if k.HolderCount > len(k.Holders) && !r.request.isShared() { // the truncated list may omit the enclosing run
-			if check, err := c.CheckToken(ctx, name, fence.Token(token)); err == nil && check.Live {
-				k.Holders = append(k.Holders, client.Holder{LeaseID: lease, Token: fence.Token(token), Shared: true})
+			if check, err := c.CheckToken(ctx, name, token); err == nil && check.Live {
+				k.Holders = append(k.Holders, client.Holder{LeaseID: lease, Token: token, Shared: true})
 			}
 		}
 		for _, h := range k.Holders { // compare IDs, because the enclosing run may use another cluster
-			if h.LeaseID == lease && uint64(h.Token) == token && !(h.Shared && r.request.isShared()) {
+			if h.LeaseID == lease && h.Token == token && !(h.Shared && r.request.isShared()) {
 				return fmt.Errorf("deadlock: lock %q is held by an enclosing 'distlock run' with token %s", name, h.Token)
 			}
 		}

@@ -20,7 +20,7 @@ const (
 	maxGraphNodes   = 100
 	maxGraphParties = 8       // holders or waiters listed for one lock
 	maxGraphEdges   = 4       // blockers of one waiter, or waits of one holder
-	maxGraphScan    = 100_000 // acquisitions examined to find the holders' waits
+	maxGraphScan    = 100_000 // acquisitions examined to find the holders' waits, in their leases and again in the queues
 )
 
 // WaitGraph is the part of the wait-for graph that is reachable from one lock. All ints are
@@ -40,8 +40,10 @@ type WaitNode struct {
 	Name      string // the lock through which the search first reached it
 	TTL       Duration
 	Blockers  []Blocker // waiters only
-	Waits     []int     // holders only: the waiters of the same actor or lease
+	Waits     []int     // holders only: the waiters of the same actor or lease, or nested in it
 	Truncated bool      // a limit was reached, so some of its edges may be missing
+
+	WaitsInferred bool // only the owner links Waits to the holder
 }
 
 // Blocker is a lock that cannot be granted to a waiter. With WaitOtherLock, it stands for locks
@@ -74,7 +76,7 @@ func (k *lock) waitReason(mode Mode, limit, permits uint32, grace Duration, isHe
 // locks that are not readable. It is a method of View, so that it cannot delay grants.
 //
 // Unlike deadlock detection, it follows only each waiter's immediate reason, and it also links a
-// hold to the waits of its lease, because most clients name no actor.
+// hold to the waits of its lease, because most clients name no actor, and to those nested in it.
 func (v *View) WaitGraph(name string, readable func(name string) bool) WaitGraph {
 	s := &graphSearch{m: &v.state, readable: readable, byPosition: make(map[uint64]int), scansLeft: maxGraphScan}
 	s.Lock = v.summarizeLock(name, v.lock(name))
@@ -99,6 +101,7 @@ type graphSearch struct {
 	unvisited  []*acquisition // by node; nil once visited
 	path       []int          // the nodes being visited
 	scansLeft  int
+	scanned    *queuedWaits // nil until a holder needs them
 }
 
 func firstParties(all func(yield func(*acquisition) bool)) (list []*acquisition) {
@@ -206,8 +209,7 @@ func (s *graphSearch) addBlockers(n *WaitNode, a *acquisition) {
 func (s *graphSearch) addWaits(n *WaitNode, a *acquisition) {
 	examine := func(w *acquisition) bool {
 		s.scansLeft--
-		otherActor := a.actor != "" && w.actor != "" && a.actor != w.actor
-		if w.token == 0 && !otherActor {
+		if w.token == 0 && !haveDifferentActors(a, w) {
 			s.addWait(n, w)
 		}
 		if w != a && s.scansLeft < 0 {
@@ -219,6 +221,10 @@ func (s *graphSearch) addWaits(n *WaitNode, a *acquisition) {
 		entries(s.m.actors, s.m.actorOf(a))(examine)
 	}
 	s.m.eachOfLease(s.m.lease(a.lease), examine)
+	s.addNestedWaits(n, a)
+	if len(n.Waits) == 0 && !n.Truncated {
+		s.inferWaits(n, a)
+	}
 }
 
 // addWait links a holder's node to waiter w, unless none of w's locks is readable.
