@@ -112,7 +112,22 @@ func goneError(p *pb.Problem) error {
 // Revoke ends a lease, and all holds under it are lost. The holder sees by as the name of
 // the caller; "" means the client's owner.
 func (a Admin) Revoke(ctx context.Context, id uint64, by string) error {
-	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: id, By: cmp.Or(by, a.c.owner)}}})
+	return a.RevokeLease(ctx, id, RevokeRequest{By: by})
+}
+
+// RevokeRequest is the argument of Admin.RevokeLease.
+type RevokeRequest struct {
+	By string // the requester's name, shown to the holder; "" for the client's owner
+	// Reason is shown to the holder, and recorded in the history and the audit log. It has at
+	// most 512 bytes. A cluster below feature level 12 revokes the lease without it.
+	Reason string
+}
+
+// RevokeLease is Revoke with a reason.
+func (a Admin) RevokeLease(ctx context.Context, id uint64, r RevokeRequest) error {
+	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_Revoke{
+		Revoke: &pb.RevokeRequest{LeaseId: id, By: cmp.Or(r.By, a.c.owner), Reason: r.Reason},
+	}})
 	return err
 }
 

@@ -57,6 +57,7 @@ var requiredLevels = map[string]levelRequirement{
 	"RecallRequest":                {anyReportedLevel, "recalls"},
 	"ForceReleaseRequest.reason":   {}, // the break matters more than its reason
 	"RevokeRequest.own":            {}, // the server may audit the revocation as forced
+	"RevokeRequest.reason":         {}, // the revocation matters more than its reason
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED
 	"HistoryRequest":               {}, // UNIMPLEMENTED

@@ -168,7 +168,8 @@ type RevokeLeaseRequest struct {
 	Caller Caller
 	Lease  ID
 	By     string
-	Own    bool // the caller says that it created the lease; only the audit log uses it
+	Reason string // dropped below machine.LevelRevokeReasons, because a revocation must not fail for it
+	Own    bool   // the caller says that it created the lease; only the audit log uses it
 }
 
 // KeepAliveRequest renews leases for a full TTL. Requests identifies implicit leases by

@@ -95,7 +95,7 @@ func (l *loop) waiterRemoved(e *Event) {
 		refusal.Reason = machine.ReasonLeaseEnded
 	}
 	if e.Cause != machine.EndReleased || e.ByPrincipal != e.Principal {
-		refusal.Ended = &machine.Ended{Cause: e.Cause, By: e.By, At: e.Stamp, Revision: e.Revision, ByPrincipal: e.ByPrincipal}
+		refusal.Ended = &machine.Ended{Cause: e.Cause, By: e.By, At: e.Stamp, Revision: e.Revision, ByPrincipal: e.ByPrincipal, Reason: e.Reason}
 	}
 	c.fail(l, refusal)
 }

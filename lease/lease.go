@@ -16,6 +16,11 @@ func (r *GrantLeaseRequest) task(m *Manager) (task, error) {
 	}), nil
 }
 
-func (r *RevokeLeaseRequest) task(*Manager) (task, error) {
-	return newCall(OpRevokeLease, &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease, By: r.By}), checkText("by", r.By)
+func (r *RevokeLeaseRequest) task(m *Manager) (task, error) {
+	reason, err := m.supportedReason(r.Reason, machine.LevelRevokeReasons)
+	if err != nil {
+		return nil, err
+	}
+	cmd := &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease, By: r.By, Reason: reason}
+	return newCall(OpRevokeLease, cmd), cmp.Or(checkText("by", r.By), checkString("reason", r.Reason, MaxReason))
 }

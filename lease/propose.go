@@ -171,6 +171,8 @@ func commandSize(cmd machine.Command) (bytes, parts int) {
 		return bytes + len(c.Name) + len(c.By) + len(c.Reason), 1
 	case *machine.ForceRelease:
 		return bytes + MaxName + len(c.Reason), 1
+	case *machine.RevokeLease:
+		return bytes + MaxName + len(c.Reason), 1
 	case *machine.Clear:
 		return bytes + 10*len(c.Leases), 1 + len(c.Leases)/16
 	case *machine.AbandonAll:

@@ -35,17 +35,25 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 }
 
 func (r *ForceReleaseRequest) task(m *Manager) (task, error) {
-	cmd := &machine.ForceRelease{Caller: r.Caller, Name: r.Name, Token: r.Token, By: r.By}
-	if r.Reason != "" {
-		err := m.requireLevel(machine.LevelBreakReasons, "reasons for breaks")
-		if _, isTooOld := errors.AsType[*LevelError](err); err != nil && !isTooOld {
-			return nil, err
-		}
-		if err == nil {
-			cmd.Reason = r.Reason
-		}
+	reason, err := m.supportedReason(r.Reason, machine.LevelBreakReasons)
+	if err != nil {
+		return nil, err
 	}
+	cmd := &machine.ForceRelease{Caller: r.Caller, Name: r.Name, Token: r.Token, By: r.By, Reason: reason}
 	return newCall(OpForceRelease, cmd), cmp.Or(checkName("name", r.Name), checkText("by", r.By), checkString("reason", r.Reason, MaxReason))
+}
+
+// supportedReason returns the reason for a break or revocation, or "" if the cluster is below the
+// level that stores it.
+func (m *Manager) supportedReason(reason string, level machine.Level) (string, error) {
+	if reason == "" {
+		return "", nil
+	}
+	err := m.requireLevel(level, "reasons")
+	if _, isTooOld := errors.AsType[*LevelError](err); isTooOld {
+		return "", nil
+	}
+	return reason, err
 }
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {

@@ -69,7 +69,7 @@ func (c *caller) breakEvent(op lease.Operation) auth.Event {
 	case *lease.ForceReleaseRequest:
 		e.Name, e.Note, e.ReasonGiven = op.Name, op.By, op.Reason
 	case *lease.RevokeLeaseRequest:
-		e.Lease, e.Note = uint64(op.Lease), op.By
+		e.Lease, e.Note, e.ReasonGiven = uint64(op.Lease), op.By, op.Reason
 	case *lease.RecallRequest:
 		e.Name, e.Note, e.ReasonGiven = op.Name, op.By, op.Reason
 	case *lease.ReleaseRequest:

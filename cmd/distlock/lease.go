@@ -234,18 +234,23 @@ func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
 
 func leaseRevokeCommand() *cobra.Command {
 	r := &remote{}
-	var by string
+	var request client.RevokeRequest
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: cmdline.ExactArgs("ID"),
+		Example: `  distlock lease revoke 7 --reason "host is dead"`,
 		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
 			r.announceContext(fmt.Sprintf("revoking lease %d", id))
-			if err := c.Admin().Revoke(cmd.Context(), id, by); err != nil {
+			if err := c.Admin().RevokeLease(cmd.Context(), id, request); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "revoked lease %d\n", id)
+			if request.Reason != "" {
+				warnIfReasonDropped(cmd.Context(), c, revokeReasonLevel)
+			}
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&by, "by", "", "your name, as shown to the holder (default host:pid)")
+	cmd.Flags().StringVar(&request.By, "by", "", "your name, as shown to the holder (default host:pid)")
+	cmd.Flags().StringVar(&request.Reason, "reason", "", "reason for the holder, the history and the audit log")
 	return r.add(cmd)
 }

@@ -137,18 +137,18 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 		fmt.Fprintf(out, "%s %s\n", verb, output.Printable(name))
 	}
 	if f.reason != "" {
-		warnIfReasonDropped(ctx, c)
+		warnIfReasonDropped(ctx, c, breakReasonLevel)
 	}
 	return nil
 }
 
-// breakReasonLevel is the feature level from which a break has a reason.
-const breakReasonLevel = 11
+// The feature levels from which a break and a revocation have a reason.
+const breakReasonLevel, revokeReasonLevel = 11, 12
 
-func warnIfReasonDropped(ctx context.Context, c *client.Client) {
+func warnIfReasonDropped(ctx context.Context, c *client.Client, level uint32) {
 	s, err := c.Admin().Status(ctx)
-	if err == nil && s.Level < breakReasonLevel {
-		cmdline.Notify("the holder and the history did not get the reason: upgrade every server to use --reason with a break")
+	if err == nil && s.Level < level {
+		cmdline.Notify("the holder and the history did not get the reason: upgrade every server to use --reason here")
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -47,7 +48,7 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			durable := strings.HasSuffix(env.WorkDir, "script-cluster") || strings.HasSuffix(env.WorkDir, "script-history")
+			durable := slices.Contains([]string{"script-cluster", "script-history", "script-revoke"}, filepath.Base(env.WorkDir))
 			s, err := server.New(server.Config{
 				Listener: listener, DrainTimeout: time.Second, Version: "test",
 				InMemory: !durable, DataDir: filepath.Join(env.WorkDir, "served"), HistoryAge: time.Hour, HistoryBytes: 1 << 20,

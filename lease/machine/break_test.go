@@ -27,3 +27,23 @@ func TestBreakReasonNeedsItsLevel(t *testing.T) {
 		t.Errorf("level %d must support a break only without a reason", old)
 	}
 }
+
+func TestRevokeReasonSurvivesSnapshot(t *testing.T) {
+	m := New(0)
+	do(m, &GrantLease{Request: 9, TTL: 1})
+	token := do(m, &Acquire{Lease: 1, Request: 1, Names: []string{"a"}, Mode: Exclusive}).Hold.Token
+	do(m, &RevokeLease{Lease: 1, By: "ops", Reason: "stuck"})
+	m = restored(t, snapshotOf(t, m))
+	for what, r := range map[string]*Refusal{"lease": m.LeaseGone(1), "hold": do(m, &Release{Lease: 1, Name: "a", Token: token}).Refusal} {
+		if r == nil || r.Ended == nil || r.Ended.Reason != "stuck" {
+			t.Errorf("end of the %s = %+v, want a refusal with the reason", what, r)
+		}
+	}
+}
+
+func TestRevokeReasonNeedsItsLevel(t *testing.T) {
+	old := LevelRevokeReasons - 1
+	if old.Supports(&RevokeLease{Reason: "stuck"}) || !old.Supports(&RevokeLease{}) || old.storesReason(EndRevoked) {
+		t.Errorf("level %d must support a revocation only without a reason", old)
+	}
+}

@@ -56,6 +56,7 @@ const (
 	kindForceReleaseReason // a ForceRelease with a reason
 	kindAtLeast            // a minimum hold time, which precedes its Acquire and any kindAtMost
 	kindAbandonUnused
+	kindRevokeLeaseReason // a RevokeLease with a reason
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -68,6 +69,19 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 		e.command(c)
 	}
 	return e.b
+}
+
+func (e *encoder) revokeLease(c *RevokeLease) {
+	if c.Reason == "" {
+		e.byte(kindRevokeLease)
+	} else {
+		e.byte(kindRevokeLeaseReason)
+	}
+	e.uint(uint64(c.Lease))
+	e.string(c.By)
+	if c.Reason != "" {
+		e.string(c.Reason)
+	}
 }
 
 func (e *encoder) forceRelease(c *ForceRelease) {
@@ -152,9 +166,7 @@ func (e *encoder) command(c Command) {
 		e.string(c.Owner)
 		e.metadata(c.Metadata)
 	case *RevokeLease:
-		e.byte(kindRevokeLease)
-		e.uint(uint64(c.Lease))
-		e.string(c.By)
+		e.revokeLease(c)
 	case *ExpireLeases:
 		e.byte(kindExpireLeases)
 		e.uint(c.Term)
@@ -327,6 +339,12 @@ func (d *decoder) commandBody(kind byte) Command {
 		return &GrantLease{Request: RequestID(d.uint()), TTL: Duration(d.int()), Owner: d.string(), Metadata: d.metadata()}
 	case kindRevokeLease:
 		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string()}
+	case kindRevokeLeaseReason:
+		c := &RevokeLease{Lease: LeaseID(d.uint()), By: d.string(), Reason: d.string()}
+		if c.Reason == "" {
+			d.fail("empty reason")
+		}
+		return c
 	case kindExpireLeases:
 		return &ExpireLeases{Term: d.uint(), Leases: decodeIDs[LeaseID](d)}
 	case kindMark, kindMarkRecalls:

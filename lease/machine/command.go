@@ -61,8 +61,9 @@ type GrantLease struct {
 // long as the machine remembers the revocation.
 type RevokeLease struct {
 	Caller
-	Lease LeaseID
-	By    string
+	Lease  LeaseID
+	By     string
+	Reason string
 }
 
 // ExpireLeases ends leases that timed out on the leader of Term, skipping those that have

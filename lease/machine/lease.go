@@ -60,6 +60,7 @@ func (m *Machine) revokeLease(c *RevokeLease) Result {
 		return notOwner(l, "")
 	}
 	m.broke = m.createdByOther(l) || unclaimed(l.principal())
+	m.breakReason = c.Reason
 	m.endLease(l, EndRevoked, c.By)
 	m.settle()
 	return Result{Lease: c.Lease}

@@ -34,6 +34,8 @@ const (
 	LevelBreakReasons = levelSlotLists // ForceRelease.Reason
 	LevelMinHolds     = levelSlotLists // Acquire.AtLeast
 
+	LevelRevokeReasons = LevelUnused // RevokeLease.Reason
+
 	NewestLevel Level = 12
 )
 
@@ -53,6 +55,8 @@ func (l Level) Supports(c Command) bool {
 		return c.Request == 0 || l >= LevelBounds
 	case *ForceRelease:
 		return c.Reason == "" || l >= LevelBreakReasons
+	case *RevokeLease:
+		return c.Reason == "" || l >= LevelRevokeReasons
 	case *Abandon:
 		return !c.Unused || l >= LevelUnused
 	case *AbandonAll, *EndWait:
@@ -459,10 +463,17 @@ func (l Level) comparesSlotLists() bool { return l >= levelSlotLists }
 
 // storesReason reports whether a snapshot includes the reason for an end with this cause.
 func (l Level) storesReason(cause EndCause) bool {
-	return cause == EndRecalled || (cause == EndForceReleased && l >= LevelBreakReasons)
+	switch cause {
+	case EndForceReleased:
+		return l >= LevelBreakReasons
+	case EndRevoked:
+		return l >= LevelRevokeReasons
+	}
+	return cause == EndRecalled
 }
 
-// Level 12. Below it a minimum hold time does not record its grant, so only a break ends it early.
+// Level 12. Below it a minimum hold time does not record its grant, so only a break ends it early,
+// and a revocation has no reason.
 
 func (l Level) recordsGrants() bool { return l >= LevelUnused }
 

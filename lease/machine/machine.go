@@ -54,7 +54,7 @@ type Machine struct {
 	by             *Caller   // the current command's caller; never nil
 	broke          bool      // the command ended another principal's lease, hold or wait
 	enforcedRecall *Recalled // the recall that the command enforces
-	breakReason    string    // the reason for the break that the command makes
+	breakReason    string    // the reason for the break or revocation that the command makes
 	events         []Event
 	dirty          []string // locks to settle once the command is done
 }

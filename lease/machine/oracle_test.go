@@ -1489,7 +1489,11 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		}
 		return c
 	case k < 23:
-		return &RevokeLease{Lease: leaseID(), By: "op"}
+		c := &RevokeLease{Lease: leaseID(), By: "op"}
+		if c.Lease%2 == 0 && m.level >= LevelRevokeReasons {
+			c.Reason = "stuck"
+		}
+		return c
 	case k < 25:
 		return &ExpireLeases{Leases: []LeaseID{leaseID(), leaseID()}, Term: uint64(rapid.IntRange(1, 5).Draw(t, "term")/5 + 1)}
 	case k < 26:

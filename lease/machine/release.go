@@ -120,7 +120,7 @@ func (m *Machine) recordEnd(l *lease, a *acquisition, cause EndCause, by string,
 	m.markEnded(l, a.request)
 }
 
-// endReason returns the reason for the command's recall or break, or "".
+// endReason returns the reason for the command's recall, break or revocation, or "".
 func (m *Machine) endReason() string {
 	if m.enforcedRecall == nil {
 		return m.breakReason

@@ -336,7 +336,7 @@ type Event struct {
 	Token     fence.Token
 	Locks     []HeldLock
 	By        string
-	Reason    string    // the reason for a break
+	Reason    string    // the reason for a break or revocation
 	TTL       Duration  // EventLeaseGranted
 	Delay     *Delay    // EventDelayStarted, EventDelayEnded
 	Recall    *Recalled // EventRecalled, and an end that the holder sees as EndRecalled

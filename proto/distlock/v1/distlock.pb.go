@@ -2965,7 +2965,7 @@ type Event struct {
 	Principal string `protobuf:"bytes,13,opt,name=principal,proto3" json:"principal,omitempty"`
 	// The principal that ended or recalled the hold, or declared or undeclared the lock.
 	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for a recall. Also set when a hold ends because of a recall or a break.
+	// The reason for a recall. Also set when a hold ends because of a recall, a break or a revocation.
 	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	// How long a recalled holder has to release.
 	Within *durationpb.Duration `protobuf:"bytes,16,opt,name=within,proto3" json:"within,omitempty"`
@@ -3505,7 +3505,7 @@ type HistoryEntry struct {
 	By string `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,14,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for the recall or break that ended it.
+	// The reason for the recall, break or revocation that ended it.
 	Reason string `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	// It was still holding or waiting when a gap began. ended_at is that time, and there
 	// is no cause.
@@ -4162,7 +4162,7 @@ type Loss struct {
 	By    string   `protobuf:"bytes,4,opt,name=by,proto3" json:"by,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,5,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason for the recall or break, if there was one.
+	// The reason for the recall, break or revocation, if there was one.
 	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4248,7 +4248,10 @@ type RevokeRequest struct {
 	// Set by a client that revokes a lease it created. All anonymous callers are one
 	// principal, so without it their revocations are audited as forced. It grants no
 	// permission, and has no effect on another principal's lease.
-	Own           bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
+	Own bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
+	// The reason for the revocation, shown to the holder and kept in the history and the audit
+	// log. At most 512 bytes. Below feature level 12, the revocation takes effect without it.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4302,6 +4305,13 @@ func (x *RevokeRequest) GetOwn() bool {
 		return x.Own
 	}
 	return false
+}
+
+func (x *RevokeRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
 }
 
 type RevokeResponse struct {
@@ -4708,7 +4718,7 @@ type Problem struct {
 	Field      string      `protobuf:"bytes,15,opt,name=field,proto3" json:"field,omitempty"`
 	// The authenticated principal that ended it.
 	ByPrincipal string `protobuf:"bytes,16,opt,name=by_principal,json=byPrincipal,proto3" json:"by_principal,omitempty"`
-	// The reason that the requester gave for the recall or break.
+	// The reason that the requester gave for the recall, break or revocation.
 	ReasonGiven string `protobuf:"bytes,17,opt,name=reason_given,json=reasonGiven,proto3" json:"reason_given,omitempty"`
 	// The hold's current metadata revision.
 	Revision      uint64 `protobuf:"varint,18,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -7403,11 +7413,12 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05cause\x18\x03 \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12!\n" +
 	"\fby_principal\x18\x05 \x01(\tR\vbyPrincipal\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"L\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"d\n" +
 	"\rRevokeRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x10\n" +
-	"\x03own\x18\x03 \x01(\bR\x03own\"\x10\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x10\n" +
 	"\x0eRevokeResponse\"h\n" +
 	"\x0fGetLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12:\n" +

@@ -42,6 +42,7 @@ NEWER: Dict[str, Need] = {
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
     "RevokeRequest.own": Need(),  # the server may audit the revocation as forced
+    "RevokeRequest.reason": Need(),  # the revocation takes effect without it
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "ExplainRequest": Need(),  # UNIMPLEMENTED

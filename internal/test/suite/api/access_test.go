@@ -860,7 +860,8 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_ForceRelease{ForceRelease: req}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
-				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: &pb.RevokeRequest{LeaseId: h.GetLeaseId()}}}, false)
+				req := &pb.RevokeRequest{LeaseId: h.GetLeaseId(), By: "ticket 2", Reason: "retired"}
+				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Revoke{Revoke: req}}, false)
 			},
 			func(ctx context.Context, h *pb.Hold, name string) error {
 				return g.StreamOne(ctx, &pb.Operation{Id: 1, Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Name: name, Token: h.GetToken()}}}, false)
@@ -891,6 +892,9 @@ func TestEveryBreakIsAuditedOnce(t *testing.T) {
 		n := strings.Count(text, `"principal":"token:op","verb":"force"`)
 		if n != len(breaks)+1 || strings.Count(text, `"outcome":"done"`) != n || !strings.Contains(text, `"note":"ticket 1","reasonGiven":"stuck"`) {
 			t.Errorf("%d breaks, want %d:\n%s", n, len(breaks)+1, text)
+		}
+		if !strings.Contains(text, `"note":"ticket 2","reasonGiven":"retired"`) {
+			t.Errorf("the audit log lacks the reason for the revocation:\n%s", text)
 		}
 	})
 }
