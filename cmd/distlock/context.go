@@ -1,12 +1,14 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/contexts"
@@ -40,7 +42,8 @@ stores the paths of the certificates and the token file, not their contents.`,
 			if len(endpoints) == 0 {
 				return cmdline.Usage("--endpoints is required: name the cluster's servers, as HOST:PORT,...")
 			}
-			if _, err := contexts.Load(args[0]); err == nil && !replace {
+			exists := contexts.Exists(args[0])
+			if exists && !replace {
 				return cmdline.Usage("context %q already exists; use --replace to overwrite it", args[0])
 			}
 			check, err := a.client(endpoints) // reads the files, but does not connect
@@ -57,7 +60,12 @@ stores the paths of the certificates and the token file, not their contents.`,
 					return err
 				}
 			}
-			if err := contexts.Save(c); err != nil {
+			if exists {
+				err = replaceContext(c, cmd.Flags())
+			} else {
+				err = contexts.Save(c)
+			}
+			if err != nil {
 				return err
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "saved context %s; select it with: distlock context use %[1]s\n", c.Name)
@@ -67,8 +75,42 @@ stores the paths of the certificates and the token file, not their contents.`,
 	cmd.Flags().StringSliceVar(&endpoints, "endpoints", nil, "server addresses, as HOST:PORT,...")
 	cmdline.BindEnv(cmd.Flags(), "endpoints")
 	a.add(cmd)
-	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite a context with the same name")
+	cmd.Flags().BoolVar(&replace, "replace", false, "overwrite all settings of the context with the same name")
 	return cmd
+}
+
+// replaceContext saves c over an existing context, and reports what the user may not expect to
+// lose. It keeps a file that it cannot parse.
+func replaceContext(c contexts.Context, flags *pflag.FlagSet) error {
+	old, err := contexts.Load(c.Name)
+	if err != nil {
+		aside, err := contexts.SetAside(c.Name)
+		if err != nil {
+			return err
+		}
+		cmdline.Notify("warning: cannot load the old context %q, so none of its settings were kept; its file is now %s", c.Name, aside)
+		return contexts.Save(c)
+	}
+	if err := contexts.Save(c); err != nil {
+		return err
+	}
+	var dropped []string
+	before, after := old.Values(), c.Values()
+	for _, key := range contexts.Keys {
+		switch from := cmdline.SourceOf(flags.Lookup(key)); {
+		case before[key] == "", before[key] == after[key], from == cmdline.FromFlag:
+		case flags.Changed(key):
+			cmdline.Notify("warning: %s replaced the old %s setting of context %q (%s)", from, key, c.Name, before[key])
+		case key == "tls":
+			dropped = append(dropped, "--tls")
+		default:
+			dropped = append(dropped, "--"+key+" "+cmdline.ShellQuote(before[key]))
+		}
+	}
+	if dropped != nil {
+		cmdline.Notify("warning: --replace dropped settings of context %q; to keep them, run the command again with: %s", c.Name, strings.Join(dropped, " "))
+	}
+	return nil
 }
 
 func contextUseCommand() *cobra.Command {
@@ -88,6 +130,7 @@ jobs. To select one for a single shell, set DISTLOCK_CONTEXT instead.`,
 				if err != nil {
 					return err
 				}
+				c.PrintWarnings()
 				result = fmt.Sprintf("using context %s (%s)", name, output.Printable(strings.Join(c.Endpoints, ",")))
 			}
 			if err := contexts.SetCurrent(name); err != nil {
@@ -150,10 +193,15 @@ func contextLsCommand() *cobra.Command {
 			var views []contextView
 			for _, name := range names {
 				c, err := contexts.Load(name)
+				if mistakes, ok := errors.AsType[cmdline.ErrorList](err); ok {
+					problems = append(problems, mistakes...)
+					continue
+				}
 				if err != nil {
 					problems = append(problems, err)
 					continue
 				}
+				c.PrintWarnings()
 				views = append(views, contextView{c, name == current})
 			}
 			if err := contextListing.Write(&p, cmd.OutOrStdout(), output.SliceSeq(views)); err != nil || problems == nil {

@@ -158,10 +158,12 @@ type access struct {
 	tls       bool
 	files     client.TLSFiles
 	tokenFile string
+	flags     *pflag.FlagSet
 }
 
 func (a *access) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
+	a.flags = flags
 	flags.BoolVar(&a.tls, "tls", false, "use TLS (implied by --tls-ca or --tls-cert)")
 	flags.StringVar(&a.files.CA, "tls-ca", "", "CA `FILE` for verifying servers")
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
@@ -183,18 +185,21 @@ func (a *access) options() (list []client.Option) {
 	return list
 }
 
-// client calls client.New and rewrites its errors to name the flags.
+// client calls client.New and rewrites its errors to name the flags, and the lines of the context
+// that set them.
 func (a *access) client(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	if (a.files.Cert == "") != (a.files.Key == "") {
-		return nil, cmdline.Usage("--tls-cert and --tls-key must be used together")
+		return nil, cmdline.Usage("--tls-cert and --tls-key must be used together%s", contexts.Origin(a.flags, "tls-cert", "tls-key"))
 	}
 	c, err := client.New(endpoints, append(a.options(), opts...)...)
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		switch e.Field {
 		case "tls", "tls_cert":
-			return nil, cmdline.Usage("--tls-ca, --tls-cert and --tls-key: %s", e.Message)
+			return nil, cmdline.Usage("--tls-ca, --tls-cert and --tls-key: %s%s", e.Message, contexts.Origin(a.flags, "tls-ca", "tls-cert", "tls-key"))
 		case "token_file":
-			return nil, cmdline.Usage("--token-file: %s", e.Message)
+			return nil, cmdline.Usage("--token-file: %s%s", e.Message, contexts.Origin(a.flags, "token-file"))
+		case "endpoint":
+			return nil, fmt.Errorf("%w%s", err, contexts.Origin(a.flags, "endpoints"))
 		}
 	}
 	return c, err

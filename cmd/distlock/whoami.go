@@ -37,7 +37,7 @@ func whoamiCommand() *cobra.Command {
 		Use: "whoami", Short: "Show the endpoints, your principal and what it may do", Args: cmdline.NoArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			if current, _ := contexts.Current(); current != "" && r.context == "" {
-				cmdline.Notify("not using context %q, because the endpoints are not among its own; pass --context to use it anyway", current)
+				cmdline.Notify("not using context %q, because the endpoints are not among its own; pass --context and --endpoints to use it anyway", current)
 			}
 			identity, err := c.Admin().WhoAmI(cmd.Context())
 			if err != nil {

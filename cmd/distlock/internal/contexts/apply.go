@@ -30,7 +30,8 @@ func Complete(*cobra.Command, []string, string) ([]cobra.Completion, cobra.Shell
 // Apply fills in the connection flags that neither the command line nor the environment has set.
 //
 // If the endpoints name a server outside the context, it applies only a context that was given as a
-// flag. Otherwise a script for one server would send it the credentials for another.
+// flag. Otherwise a script for one server would send it the credentials for another. Even
+// then, only --endpoints can direct its credentials there, because a variable may be stale.
 func Apply(flags *pflag.FlagSet) error {
 	selection := flags.Lookup("context")
 	offline := flags.Changed("data-dir") // cluster backup
@@ -42,21 +43,22 @@ func Apply(flags *pflag.FlagSet) error {
 		return err
 	}
 	endpoints, _ := flags.GetStringSlice("endpoints")
-	isOutside := func(endpoint string) bool { return !slices.Contains(c.Endpoints, endpoint) }
+	isOutside := func(endpoint string) bool { return !slices.Contains(splitEndpoints(c.Endpoints...), endpoint) }
+	goesOutside := flags.Changed("endpoints") && slices.ContainsFunc(splitEndpoints(endpoints...), isOutside)
 	isExplicit := cmdline.SourceOf(selection) == cmdline.FromFlag
-	if !isExplicit && flags.Changed("endpoints") && slices.ContainsFunc(endpoints, isOutside) {
+	if goesOutside && !isExplicit {
 		return selection.Value.Set("")
+	}
+	if from := cmdline.SourceOf(flags.Lookup("endpoints")); goesOutside && from != cmdline.FromFlag && c.suppliesCredentials(flags) {
+		return cmdline.Usage("%s names a server outside context %q (%s), which must not get the context's credentials; "+
+			"unset the variable, or pass --endpoints if you mean that server", from, c.Name, strings.Join(endpoints, ","))
 	}
 	// A command under `run` must reach the same cluster, even if the user selects another meanwhile.
 	if err := errors.Join(selection.Value.Set(c.Name), os.Setenv("DISTLOCK_CONTEXT", c.Name)); err != nil {
 		return err
 	}
-	values := map[string]string{
-		"endpoints": strings.Join(c.Endpoints, ","), "tls-ca": c.CA, "tls-cert": c.Cert, "tls-key": c.Key, "token-file": c.TokenFile,
-	}
-	if c.TLS {
-		values["tls"] = "true"
-	}
+	c.PrintWarnings()
+	values := c.Values()
 	if isExplicit {
 		warnAboutVariables(flags, c.Name, values)
 	}
@@ -64,8 +66,32 @@ func Apply(flags *pflag.FlagSet) error {
 		if values[flag.Name] == "" {
 			return "", ""
 		}
+		flags.SetAnnotation(flag.Name, originAnnotation, []string{fmt.Sprintf("%s:%d", c.file, c.lines[flag.Name])})
 		return values[flag.Name], "context " + c.Name
 	})
+}
+
+// suppliesCredentials reports whether a command would authenticate with the context's token or certificate.
+func (c *Context) suppliesCredentials(flags *pflag.FlagSet) bool {
+	suppliesToken := c.TokenFile != "" && !flags.Changed("token-file")
+	suppliesCertificate := c.Cert != "" && !flags.Changed("tls-cert")
+	return suppliesToken || suppliesCertificate
+}
+
+// originAnnotation holds the file and line from which Apply filled in a flag.
+const originAnnotation = "origin"
+
+// Origin returns a suffix for an error about these flags, which names the lines of the context
+// that set them. It is "" if the context set none.
+func Origin(flags *pflag.FlagSet, names ...string) string {
+	var lines []string
+	for _, name := range names {
+		lines = append(lines, flags.Lookup(name).Annotations[originAnnotation]...)
+	}
+	if lines == nil {
+		return ""
+	}
+	return " (set at " + strings.Join(lines, ", ") + ")"
 }
 
 // warnAboutVariables names the variables that override a context's values, because the user who

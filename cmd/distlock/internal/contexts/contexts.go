@@ -8,7 +8,6 @@
 package contexts
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -32,6 +31,29 @@ type Context struct {
 	Cert      string   `yaml:"tls-cert,omitempty" json:"tlsCert"`
 	Key       string   `yaml:"tls-key,omitempty" json:"tlsKey"`
 	TokenFile string   `yaml:"token-file,omitempty" json:"tokenFile"`
+
+	// Load sets these.
+	file     string
+	lines    map[string]int // by key
+	warnings []error
+}
+
+// Values returns the settings by key, as the flags accept them. A setting that is absent is "".
+func (c *Context) Values() map[string]string {
+	values := map[string]string{
+		"endpoints": strings.Join(c.Endpoints, ","), "tls": "", "tls-ca": c.CA, "tls-cert": c.Cert, "tls-key": c.Key, "token-file": c.TokenFile,
+	}
+	if c.TLS {
+		values["tls"] = "true"
+	}
+	return values
+}
+
+// PrintWarnings reports what is probably a mistake in the context's file.
+func (c *Context) PrintWarnings() {
+	for _, err := range c.warnings {
+		cmdline.Notify("warning: %v", err)
+	}
 }
 
 // Paths returns the fields that name files.
@@ -60,11 +82,19 @@ func fileOf(name string) (string, error) {
 // ErrUnknown is wrapped by the error for a context that does not exist.
 var ErrUnknown = errors.New("unknown context")
 
-func unknown(name string) error {
+// unknown returns the error for a missing context file. It looks for a file that an editor or a
+// habit has given another extension.
+func unknown(name, file string) error {
+	for _, other := range []string{".yml", ".yaml.txt", ".json"} {
+		misnamed := strings.TrimSuffix(file, extension) + other
+		if _, err := os.Stat(misnamed); err == nil {
+			return cmdline.Usage("%w %q; rename %s to %s", ErrUnknown, name, misnamed, filepath.Base(file))
+		}
+	}
 	return cmdline.Usage("%w %q; see 'distlock context ls'", ErrUnknown, name)
 }
 
-// Load reads a context.
+// Load reads a context. It returns the mistakes in a file as a cmdline.ErrorList.
 func Load(name string) (Context, error) {
 	c := Context{Name: name}
 	file, err := fileOf(name)
@@ -73,27 +103,39 @@ func Load(name string) (Context, error) {
 	}
 	text, err := userfile.Read(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return c, unknown(name)
+		return c, unknown(name, file)
 	}
 	if err != nil {
 		return c, fmt.Errorf("context %q: %w", name, err)
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	decoder.KnownFields(true)
-	err = decoder.Decode(&c)
-	if len(bytes.TrimSpace(text)) == 0 || (err == nil && len(c.Endpoints) == 0) {
-		err = errors.New("it has no endpoints")
-	}
+	c.file = file
+	err = c.parse(text)
+	return c, err
+}
+
+// Exists reports whether a context has a file, which may be invalid or unreadable.
+func Exists(name string) bool {
+	file, err := fileOf(name)
 	if err != nil {
-		cause := strings.ReplaceAll(err.Error(), " not found in type contexts.Context", " is unknown")
-		return c, &userfile.FileError{File: file, Message: fmt.Sprintf("the context is damaged (%s); fix the file, or run 'distlock context rm %s'", cause, name)}
+		return false
 	}
-	for _, path := range c.Paths() {
-		if *path != "" && !filepath.IsAbs(*path) { // written by hand
-			*path = filepath.Join(filepath.Dir(file), *path)
+	_, err = os.Lstat(file)
+	return err == nil
+}
+
+// SetAside renames a context's file so that it is no longer a context, and returns its new path.
+func SetAside(name string) (string, error) {
+	file, err := fileOf(name)
+	if err != nil {
+		return "", err
+	}
+	aside := file + ".old"
+	for n := 2; ; n++ {
+		if _, err := os.Lstat(aside); err != nil {
+			return aside, os.Rename(file, aside)
 		}
+		aside = fmt.Sprintf("%s.old%d", file, n)
 	}
-	return c, nil
 }
 
 // Save writes a context, and replaces any with the same name.
@@ -128,7 +170,7 @@ func Remove(name string) error {
 	}
 	err = os.Remove(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return unknown(name)
+		return unknown(name, file)
 	}
 	return err
 }

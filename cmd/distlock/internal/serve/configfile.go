@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
@@ -123,16 +122,10 @@ func (c *configFile) has(keys ...string) bool {
 
 // unknownKeyError reports an unknown key and suggests a similar one if possible.
 func unknownKeyError(key *yaml.Node, known *pflag.FlagSet) error {
-	typed := strings.ReplaceAll(strings.ToLower(key.Value), "_", "-")
-	typed = strings.TrimPrefix(strings.TrimLeft(typed, "-"), "distlock-")
-	names := &cobra.Command{} // used only for cobra's edit-distance matching
-	known.VisitAll(func(f *pflag.Flag) {
-		names.AddCommand(&cobra.Command{Use: f.Name, Run: func(*cobra.Command, []string) {}})
-	})
-	for ; typed != "" && len(typed) < 50 && names.SuggestionsMinimumDistance <= len(typed)/3; names.SuggestionsMinimumDistance++ {
-		if near := names.SuggestionsFor(typed); len(near) > 0 {
-			return yamlfile.Wrong(key, "unknown key %s: did you mean %s?", key.Value, near[0])
-		}
+	var names []string
+	known.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	if near := cmdline.SimilarKey(key.Value, names); near != "" {
+		return yamlfile.Wrong(key, "unknown key %s: did you mean %s?", key.Value, near)
 	}
 	return yamlfile.Wrong(key, "unknown key %.200q: valid keys are the flag names in 'distlock serve --help'", key.Value)
 }

@@ -82,7 +82,7 @@ var allowedImports = map[string][]string{
 	},
 	"cmd/distlock/internal/cmdline":    {"client", "internal/connerr", "internal/duration", "internal/escape", "internal/pki", "proto/reason"},
 	"cmd/distlock/internal/completion": {"cmd/distlock/internal/cmdline"},
-	"cmd/distlock/internal/contexts":   {"cmd/distlock/internal/cmdline", "internal/userfile"},
+	"cmd/distlock/internal/contexts":   {"cmd/distlock/internal/cmdline", "internal/userfile", "internal/yamlfile"},
 	"cmd/distlock/internal/output":     {"cmd/distlock/internal/cmdline", "internal/escape", "internal/supervise"},
 	"cmd/distlock/internal/serve": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/output", "internal/duration", "internal/escape", "internal/server", "internal/userfile", "internal/yamlfile",

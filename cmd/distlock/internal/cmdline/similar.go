@@ -1,0 +1,24 @@
+package cmdline
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// SimilarKey returns the flag name that an unknown key in a file probably means, or "" if there is
+// none. It also recognizes a key that is written like a flag or an environment variable.
+func SimilarKey(key string, flagNames []string) string {
+	typed := strings.ReplaceAll(strings.ToLower(key), "_", "-")
+	typed = strings.TrimPrefix(strings.TrimLeft(typed, "-"), "distlock-")
+	names := &cobra.Command{} // used only for cobra's edit-distance matching
+	for _, name := range flagNames {
+		names.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
+	}
+	for ; typed != "" && len(typed) < 50 && names.SuggestionsMinimumDistance <= len(typed)/3; names.SuggestionsMinimumDistance++ {
+		if near := names.SuggestionsFor(typed); len(near) > 0 {
+			return near[0]
+		}
+	}
+	return ""
+}
