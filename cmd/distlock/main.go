@@ -95,7 +95,7 @@ takes the same flags; see 'distlock serve --help'.`
   distlock lock ls                        list locks, holders and waiters`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 81"))
+	cmdline.SetHelpLayout(root)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 			return cmdline.Usage("%s%s", strings.TrimSuffix(err.Error(), invalid.Unwrap().Error()), cmdline.ExpectedValue(invalid))
@@ -128,7 +128,18 @@ transfers leadership, and waits for calls to finish.`
 		}
 		help(cmd, args)
 	})
-	root.AddCommand(serveCmd, demoCommand(), runCommand(), lockCommand(), leaseCommand(), clusterCommand(), doctorCommand(), certCommand(), policyCommand(), tokenCommand(), serve.ConfigCommand(), benchCommand(),
-		contextCommand(), whoamiCommand(), fenceCommand(), mcpCommand(), kubernetesBootstrapCommand(), versionCommand(), completion.Command())
+	addGroup(root, "Everyday", runCommand(), lockCommand(), leaseCommand(), doctorCommand())
+	addGroup(root, "Client Setup", contextCommand(), whoamiCommand(), fenceCommand(), mcpCommand(), completion.Command())
+	addGroup(root, "Server", serveCmd, serve.ConfigCommand(), clusterCommand(), certCommand(), policyCommand(), tokenCommand())
+	root.AddCommand(demoCommand(), benchCommand(), kubernetesBootstrapCommand(), versionCommand())
 	return root
+}
+
+// addGroup adds commands that the help lists under one heading.
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + " Commands:"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	root.AddCommand(commands...)
 }

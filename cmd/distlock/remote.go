@@ -38,6 +38,7 @@ func (r *remote) add(cmd *cobra.Command) *cobra.Command {
 	cmdline.BindEnv(flags, "endpoints", "timeout")
 	r.access.add(cmd)
 	contexts.AddFlag(cmd, &r.context)
+	cmdline.GroupFlags(flags, cmdline.FlagGroup{Title: "Connection", Names: append([]string{"context", "timeout"}, contexts.Keys...)})
 	cmd.ValidArgsFunction = r.completeArgs
 	return cmd
 }

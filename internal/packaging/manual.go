@@ -74,8 +74,8 @@ type command struct {
 func (c command) pageName() string { return strings.Join(c.words, "-") }
 
 var (
-	// helpHeading matches the headings in cobra's help text.
-	helpHeading = regexp.MustCompile(`(?m)^(Usage|Aliases|Examples|Available Commands|Flags|Global Flags):\n`)
+	// helpHeading matches the headings in cobra's help text. Those of commands and flags may name a group.
+	helpHeading = regexp.MustCompile(`(?m)^(?:([A-Z]\w*(?: [A-Z]\w*)*) )?(Usage|Aliases|Examples|Commands|Flags):\n`)
 	// flagLine matches the first line about a flag: its names and argument, and its description.
 	flagLine = regexp.MustCompile(`^(?:  (-\w, --.*?)|      (--.*?))  +(.*)$`)
 )
@@ -84,23 +84,21 @@ var (
 func (b *builder) manPage(c command, help string) (page string, subcommands []command) {
 	help, _, _ = strings.Cut(help, "\nUse \"distlock")
 	parts, sections := helpHeading.Split(help, -1), make(map[string]string)
-	for i, heading := range helpHeading.FindAllStringSubmatch(help, -1) {
-		sections[heading[1]] = parts[i+1]
-	}
-
 	var commands, options, seeAlso string
-	for line := range strings.Lines(sections["Available Commands"]) {
-		if name, summary, ok := strings.Cut(strings.TrimSpace(line), " "); ok && name != "help" {
-			sub := command{slices.Concat(c.words, []string{name}), strings.TrimSpace(summary)}
-			subcommands = append(subcommands, sub)
-			commands += fmt.Sprintf(".TP\n.BR %s (1)\n%s\n", escape(sub.pageName()), escape(sub.summary))
-		}
-	}
-	for line := range strings.SplitSeq(sections["Flags"]+sections["Global Flags"], "\n") {
-		if m := flagLine.FindStringSubmatch(line); m != nil {
-			options += fmt.Sprintf(".TP\n\\fB%s\\fR\n%s\n", escape(cmp.Or(m[1], m[2])), escape(m[3]))
-		} else if line = strings.TrimSpace(line); line != "" {
-			options += escape(line) + "\n"
+	for i, heading := range helpHeading.FindAllStringSubmatch(help, -1) {
+		switch group, kind, text := heading[1], heading[2], parts[i+1]; kind {
+		case "Commands":
+			for line := range strings.Lines(text) {
+				if name, summary, ok := strings.Cut(strings.TrimSpace(line), " "); ok && name != "help" {
+					sub := command{slices.Concat(c.words, []string{name}), strings.TrimSpace(summary)}
+					subcommands = append(subcommands, sub)
+					commands += fmt.Sprintf(".TP\n.BR %s (1)\n%s\n", escape(sub.pageName()), escape(sub.summary))
+				}
+			}
+		case "Flags":
+			options += flagList(group, text)
+		default:
+			sections[kind] = text
 		}
 	}
 	if len(c.words) > 1 {
@@ -122,6 +120,21 @@ func (b *builder) manPage(c command, help string) (page string, subcommands []co
 		}
 	}
 	return page, subcommands
+}
+
+// flagList converts a section of flags to roff. group is "" for the flags that are in no group.
+func flagList(group, text string) (list string) {
+	if group != "" {
+		list = ".SS " + group + " options\n"
+	}
+	for line := range strings.SplitSeq(text, "\n") {
+		if m := flagLine.FindStringSubmatch(line); m != nil {
+			list += fmt.Sprintf(".TP\n\\fB%s\\fR\n%s\n", escape(cmp.Or(m[1], m[2])), escape(m[3]))
+		} else if line = strings.TrimSpace(line); line != "" {
+			list += escape(line) + "\n"
+		}
+	}
+	return list
 }
 
 // paragraphs converts text to roff. Paragraphs with indented lines keep their layout.

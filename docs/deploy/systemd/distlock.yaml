@@ -62,7 +62,7 @@ data-dir: /var/lib/distlock
 # join as a non-voting member
 #learner: false
 
-# clients reach this node at ADDR
+# clients reach this member at ADDR
 #advertise-address: <ADDR>
 
 # certificate FILE for peer connections

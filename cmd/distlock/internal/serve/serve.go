@@ -95,7 +95,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.moved, "moved", nil, "new peer addresses as `ID=ADDR`,..., if a majority of members has moved")
 	flags.StringVar(&f.Join, "join", "", "join the cluster through the member with client address `ADDR`; if that member uses TLS, set --tls-cert, --tls-key and --tls-client-ca")
 	flags.BoolVar(&f.Learner, "learner", false, "join as a non-voting member")
-	flags.StringVar(&f.AdvertiseAddress, "advertise-address", "", "clients reach this node at `ADDR`")
+	flags.StringVar(&f.AdvertiseAddress, "advertise-address", "", "clients reach this member at `ADDR`")
 	flags.StringVar(&f.PeerCert, "peer-cert", "", "certificate `FILE` for peer connections")
 	flags.StringVar(&f.PeerKey, "peer-key", "", "key `FILE` for --peer-cert")
 	flags.StringVar(&f.PeerCA, "peer-ca", "", "CA `FILE` for verifying other members")
@@ -127,6 +127,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	// Use separate variables, because a client in the same environment has its own certificate.
 	flags.SetAnnotation("tls-cert", cmdline.EnvAnnotation, []string{"DISTLOCK_SERVER_TLS_CERT"})
 	flags.SetAnnotation("tls-key", cmdline.EnvAnnotation, []string{"DISTLOCK_SERVER_TLS_KEY"})
+	cmdline.GroupFlags(flags, flagGroups...)
 }
 
 func (f *serveFlags) run(cmd *cobra.Command) error {
