@@ -50,8 +50,8 @@ func Apply(flags *pflag.FlagSet) error {
 		return selection.Value.Set("")
 	}
 	if from := cmdline.SourceOf(flags.Lookup("endpoints")); goesOutside && from != cmdline.FromFlag && c.suppliesCredentials(flags) {
-		return cmdline.Usage("%s names a server outside context %q (%s), which must not get the context's credentials; "+
-			"unset the variable, or pass --endpoints if you mean that server", from, c.Name, strings.Join(endpoints, ","))
+		return cmdline.Usage("%s (%s) names a server outside context %q, and would send it the context's credentials; "+
+			"unset the variable, or pass --endpoints if you mean that server", from, strings.Join(endpoints, ","), c.Name)
 	}
 	// A command under `run` must reach the same cluster, even if the user selects another meanwhile.
 	if err := errors.Join(selection.Value.Set(c.Name), os.Setenv("DISTLOCK_CONTEXT", c.Name)); err != nil {

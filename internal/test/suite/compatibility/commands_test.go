@@ -28,6 +28,7 @@ func TestInputOfReleases(t *testing.T) {
 	for name, check := range map[string]func(shell){
 		"bare history age": checkBareHistoryAge, "date in until": checkDateInUntil,
 		"agent without handles": checkAgentWithoutHandles, "star in a policy": checkStarInPolicy,
+		"empty tls in a context": checkEmptyTLSInContext,
 	} {
 		t.Run(name, func(t *testing.T) { check(shell{T: t, binary: binary, dir: t.TempDir()}) })
 	}
@@ -46,6 +47,21 @@ func checkBareHistoryAge(s shell) {
 		s.env = strings.Fields(c.env)
 		s.wantText(s.serve(c.flag), warning, `"age":"10m0s"`)
 	}
+}
+
+func checkEmptyTLSInContext(s shell) {
+	s.serve()
+	s.run("context", "add", "prod")
+	var file string
+	for _, config := range []string{".config", "Library/Application Support"} {
+		path := filepath.Join(config, "distlock", "contexts", "prod.yaml")
+		if _, err := os.Stat(filepath.Join(s.dir, path)); err == nil {
+			file = path
+		}
+	}
+	s.write(file, "endpoints: [127.0.0.1:1]\ntls:\n")
+	_, stderr := s.run("lock", "ls", "--context", "prod")
+	s.wantText(stderr, "tls is empty", "DISTLOCK_ENDPOINTS overrides the endpoints")
 }
 
 func checkDateInUntil(s shell) {
