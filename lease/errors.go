@@ -11,7 +11,7 @@ import (
 // Errors returned by the manager. The machine's errors are of type *Refusal.
 var (
 	// ErrNotLeader means that nothing was done; retry on the leader. See *NotLeaderError.
-	ErrNotLeader = errors.New("this node is not the leader")
+	ErrNotLeader = errors.New("this member is not the leader")
 	// ErrOutcomeUnknown means that the change may or may not take effect. Retry with the same
 	// request ID to find out.
 	ErrOutcomeUnknown = errors.New("outcome unknown: leadership or the log was lost while the change was in flight")
@@ -35,7 +35,7 @@ type NotLeaderError struct{ Hint string }
 
 func (e *NotLeaderError) Error() string {
 	if e.Hint == "" {
-		return "this node knows no leader: a majority of members must be up and able to reach each other, and slow disks delay an election"
+		return "this member knows no leader: a majority of members must be up and able to reach each other, and slow disks delay an election"
 	}
 	return ErrNotLeader.Error() + "; the leader is " + e.Hint
 }

@@ -177,7 +177,7 @@ directories and --join. With a policy or required client certificates, also run
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.Dir, "data-dir", "distlock-data", "data directory to create")
 	flags.BoolVar(&cfg.Force, "force", false, "move existing data in the directory aside")
-	flags.StringVar(&cfg.NodeID, "node-id", "n1", "node ID of the restored server")
+	flags.StringVar(&cfg.NodeID, "node-id", "n1", "member name of the restored server")
 	return addRestoreFlags(cmd, &cfg)
 }
 
@@ -206,7 +206,8 @@ this grace period with --holders-stopped.`,
 			if err != nil {
 				return fmt.Errorf("failed to recover %s: %w", cfg.Dir, err)
 			}
-			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("recovered %s as node %s, the only member of cluster %s: tokens above %d", cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
+			showRestored(cmd.OutOrStdout(), cfg.Dir, res, fmt.Sprintf("recovered %s as %s, the only member of cluster %s: tokens above %d",
+				cfg.Dir, res.NodeID, res.NewClusterID, res.TokensAbove))
 			fmt.Fprintln(cmd.OutOrStdout(), admitAdvice)
 			return nil
 		},
@@ -215,14 +216,14 @@ this grace period with --holders-stopped.`,
 	return addRestoreFlags(cmd, &cfg)
 }
 
-const admitAdvice = "with a policy or required client certificates, each new member waits until you run: distlock cluster add NODE PEER-ADDRESS"
+const admitAdvice = "with a policy or required client certificates, each new member waits until you run: distlock cluster add ID PEER-ADDRESS"
 
 // addRestoreFlags adds the flags that restore and recover share.
 func addRestoreFlags(cmd *cobra.Command, cfg *server.RestoreConfig) *cobra.Command {
 	flags := cmd.Flags()
 	flags.Uint64Var((*uint64)(&cfg.Above), "above", 0, "issue only fencing tokens above this value")
 	flags.BoolVar(&cfg.HoldersStopped, "holders-stopped", false, "grant locks immediately; use only if all lock holders of the old cluster are stopped")
-	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT at which other members will reach this node")
+	flags.StringVar(&cfg.PeerAddress, "peer-address", "", "HOST:PORT at which other members will reach this member")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if cfg.Above > fence.MaxToken {
 			return cmdline.Usage("--above must be at most %d, got %d", fence.MaxToken, cfg.Above)

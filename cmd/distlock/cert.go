@@ -195,7 +195,7 @@ old CA are no longer trusted, and its files are renamed and kept.`,
 			}
 			peer, next := "", "server --host HOST"
 			if c.Peers {
-				peer, next = " --peer", "peer NODE"
+				peer, next = " --peer", "peer ID"
 			}
 			var w pki.Written
 			var err error
@@ -264,9 +264,9 @@ func certPeerCommand() *cobra.Command {
 	c := &certFlags{}
 	c.Peers = true
 	return c.addLeaf(&cobra.Command{
-		Use: "peer NODE", Short: "Create a certificate for a cluster member", Args: cmdline.ExactArgs("NODE"),
-		Long: `Create NODE.crt and NODE.key, which identify a member to the other members. The
-certificate contains the member's name, as distlock://peer/NODE. Members verify
+		Use: "peer ID", Short: "Create a certificate for a cluster member", Args: cmdline.ExactArgs("ID"),
+		Long: `Create ID.crt and ID.key, which identify a member to the other members. The
+certificate contains the member's name, as distlock://peer/ID. Members verify
 that name instead of the host, so --host is optional.
 
 Members have a separate CA (peer-ca.crt and peer-ca.key), so that a client

@@ -49,7 +49,7 @@ func memberRows(s client.Status) (rows [][]string) {
 }
 
 var memberColumns = []output.Column{
-	{Name: "NODE", MinWidth: 8}, {Name: "ROLE"}, {Name: "UP", Kind: output.Status}, {Name: "LAG"}, {Name: "VERSION", MinWidth: 7, Kind: output.Text},
+	{Name: "MEMBER", MinWidth: 8}, {Name: "ROLE"}, {Name: "UP", Kind: output.Status}, {Name: "LAG"}, {Name: "VERSION", MinWidth: 7, Kind: output.Text},
 	{Name: "CLIENTS", MinWidth: 10}, {Name: "PEERS", MinWidth: 10},
 }
 
@@ -202,7 +202,7 @@ func clusterMembersCommand() *cobra.Command {
 	return r.addOutput(&cobra.Command{
 		Use: "members", Short: "List the cluster members", Args: cmdline.NoArgs,
 		Long: `List the cluster members. UP shows whether a member responds and has caught up.
-DISK identifies its data directory: a node with the same name but a different
+DISK identifies its data directory: a server with the same name but another
 data directory counts as a different member. SYNC is how long its disk took for
 the latest sync, or has taken for one in progress.`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
@@ -238,7 +238,7 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 }
 
 func clusterAddCommand() *cobra.Command {
-	return memberCommand("add ID PEER-ADDRESS", "Add a waiting node as a learner, or update a member's address",
+	return memberCommand("add ID PEER-ADDRESS", "Add a waiting server as a learner, or update a member's address",
 		"  distlock cluster add n2 10.0.0.2:50052", cmdline.ExactArgs("ID", "PEER-ADDRESS"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if _, _, err := net.SplitHostPort(args[1]); err != nil {

@@ -36,7 +36,7 @@ func TestStatusNamesSlowDisks(t *testing.T) {
 		var out strings.Builder
 		showStatus(&out, s)
 		text := out.String()
-		if !strings.Contains(text, c.warning+"\nNODE ") || strings.Contains(text, "slow") != (c.warning != "") {
+		if !strings.Contains(text, c.warning+"\nMEMBER ") || strings.Contains(text, "slow") != (c.warning != "") {
 			t.Errorf("%v: want the warning %q above the table:\n%s", c.syncs, c.warning, text)
 		}
 		if !strings.Contains(text, "PEERS  SYNC\n") || !strings.HasSuffix(text, " 2ms\n") {

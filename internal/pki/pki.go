@@ -287,7 +287,7 @@ func (a *Authority) Server(hosts []string) (Written, error) {
 	return a.issueLeaf(request{kind: KindServer, base: "server", hosts: hosts, usage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 }
 
-// Peer issues NODE.crt and NODE.key, which identify a member to the other members. The
+// Peer issues ID.crt and ID.key, which identify a member to the other members. The
 // certificate carries the member's name as a URI, which PeerNode reads. Hosts are as for
 // Server, but optional. The certificate is signed by the peer CA, which is created on first use.
 func (a *Authority) Peer(node string, hosts []string) (Written, error) {

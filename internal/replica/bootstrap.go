@@ -75,7 +75,8 @@ func (b *bootstrap) persistList() error {
 	case given != nil:
 		return b.listError("previously", stored)
 	case !b.hasPort() || stored[b.nodeID] != b.cfg.PeerAddress:
-		return permanentErrorf("data directory %s belongs to a new cluster that has not formed yet (%s): start the node with --peer-address %s", b.cfg.Dir, formatList(stored), stored[b.nodeID])
+		return permanentErrorf("data directory %s belongs to a new cluster that has not formed yet (%s): start the member with --peer-address %s",
+			b.cfg.Dir, formatList(stored), stored[b.nodeID])
 	default:
 		b.list = stored
 	}
@@ -103,7 +104,8 @@ func (b *bootstrap) mode() (bootstrapMode, error) {
 	case existing, b.cfg.Join:
 		return bootstrapNone, nil
 	case b.clusterID() != "": // two histories would share one cluster ID
-		return 0, permanentErrorf("data directory %s belongs to a node that was added to cluster %s but has not received its log yet: start it with --join", b.cfg.Dir, b.clusterID())
+		return 0, permanentErrorf("data directory %s belongs to a server that was added to cluster %s but has not received its log yet: start it with --join",
+			b.cfg.Dir, b.clusterID())
 	case b.hasPort():
 		return bootstrapWithPeers, nil
 	}
@@ -136,7 +138,8 @@ func (b *bootstrap) run() {
 			return
 		}
 		if len(b.list) == 0 {
-			b.logger.Info("starting a new single-node cluster; to join an existing cluster instead, stop this node, remove its data directory, and start it with --join")
+			b.logger.Info("starting a new single-member cluster; to join an existing cluster instead, stop this server, remove its data directory, " +
+				"and start it with --join")
 		}
 	}
 	began, logged := time.Now(), false
@@ -180,7 +183,8 @@ func (b *bootstrap) gather(list map[string]string) (ready []raft.Server, missing
 		case reply.History && reply.Known == b.self: // the cluster has formed, but this node has not noticed yet
 			missing = append(missing, name)
 		case reply.History && reply.Known == "":
-			return nil, nil, permanentErrorf("node %s at %s already belongs to cluster %s, which does not include %s: start %s with --join to add it, or start all nodes with the same --initial-cluster and empty directories",
+			return nil, nil, permanentErrorf("member %s at %s already belongs to cluster %s, which does not include %s: start %s with --join to add it, "+
+				"or start all members with the same --initial-cluster and empty directories",
 				other, address, reply.ClusterID, b.nodeID, b.nodeID)
 		case reply.History:
 			return nil, nil, &ReplacedError{NodeID: b.nodeID, Other: other, ClusterID: reply.ClusterID}
@@ -189,7 +193,7 @@ func (b *bootstrap) gather(list map[string]string) (ready []raft.Server, missing
 		case !maps.Equal(reply.Members, list):
 			return nil, nil, b.listError(other, reply.Members)
 		case other != name:
-			return nil, nil, permanentErrorf("--initial-cluster lists %s at %s, but the node at that address is %s", name, address, other)
+			return nil, nil, permanentErrorf("--initial-cluster lists %s at %s, but the server at that address is %s", name, address, other)
 		default:
 			ready = append(ready, raft.Server{ID: reply.NodeID, Address: raft.ServerAddress(address)})
 		}
@@ -239,7 +243,7 @@ func (r *Replica) ForeignPeers() error {
 		case slices.Contains(origins, reply.ClusterID) && (!reply.Leads || r.voterCount() > 1): // a remnant of the old cluster
 		default:
 			other := r.supersession.successorAt(list[name], reply)
-			foreign = permanentErrorf("data directory %s belongs to cluster %s, but %w: start this node with its own cluster's addresses, or %s",
+			foreign = permanentErrorf("data directory %s belongs to cluster %s, but %w: start this member with its own cluster's addresses, or %s",
 				r.cfg.Dir, r.ClusterID(), other.clusterError(), other.rejoinAdvice(r.dir))
 		}
 	}

@@ -118,7 +118,7 @@ func TestInitialClusterIsPersisted(t *testing.T) {
 		}{
 			{func(cfg *Config) { cfg.InitialCluster = map[string]string{"n2": list["n2"]} }, "previously with --initial-cluster " + formatList(list)},
 			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, memnet.Address() }, "that has not formed yet"},
-			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, "" }, "start the node with --peer-address " + list["n2"]},
+			{func(cfg *Config) { cfg.InitialCluster, cfg.PeerAddress = nil, "" }, "start the member with --peer-address " + list["n2"]},
 		} {
 			cfg := usual
 			row.change(&cfg)

@@ -158,7 +158,7 @@ type DivergedError struct {
 }
 
 func (e *DivergedError) Error() string {
-	what := fmt.Sprintf("node %s has stopped permanently: after log entry %d its state digest is %016x, but ", e.NodeID, e.Index, e.Ours)
+	what := fmt.Sprintf("member %s has stopped permanently: after log entry %d its state digest is %016x, but ", e.NodeID, e.Index, e.Ours)
 	if e.Alone {
 		return what + fmt.Sprintf("the majority's is %016x; its disk or memory is corrupt, or this is a bug: "+
 			"%s", e.Theirs, datadir.StartAnew(e.NodeID))

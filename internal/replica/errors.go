@@ -41,7 +41,7 @@ func (e exclusionError) Is(target error) bool { return target == lease.ErrLogFai
 type RemovedError struct{ NodeID, ClusterID string }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("node %s was removed from cluster %s: to add it again, start it with an empty data directory and --join", e.NodeID, e.ClusterID)
+	return fmt.Sprintf("member %s was removed from cluster %s: to add it again, start it with an empty data directory and --join", e.NodeID, e.ClusterID)
 }
 
 // CopyError indicates that other members have seen a different start of this node. This process
@@ -70,7 +70,7 @@ func (e *ListError) Error() string {
 		}
 		return "--initial-cluster " + of
 	}
-	return fmt.Sprintf("node %s was started with %s, and %s with %s: give all nodes the same list", e.NodeID, list(e.Ours), e.Other, list(e.Theirs))
+	return fmt.Sprintf("member %s was started with %s, and %s with %s: give all members the same list", e.NodeID, list(e.Ours), e.Other, list(e.Theirs))
 }
 
 // ReplacedError indicates that a cluster already has a member with this node's name and a
@@ -90,7 +90,8 @@ func (e *MovedError) Error() string {
 	if e.ClusterID != "" {
 		cluster = "this data directory belongs to cluster " + e.ClusterID + ", which"
 	}
-	return fmt.Sprintf("%s knows node %s at %s, not at %s: if it has moved and nothing is running at its old address, run distlock cluster add %s %s, then restart it",
+	return fmt.Sprintf("%s knows member %s at %s, not at %s: if it has moved and nothing is running at its old address, run distlock cluster add %s %s, "+
+		"then restart it",
 		cluster, e.NodeID, e.Recorded, e.Address, e.NodeID, e.Address)
 }
 
@@ -98,10 +99,10 @@ func (e *MovedError) Error() string {
 // member list.
 func checkName(name string) error {
 	if name == "" || len(name) > 64 {
-		return usageError("a node ID must be 1 to 64 bytes long")
+		return usageError("a member name must be 1 to 64 bytes long")
 	}
 	if strings.ContainsAny(name, "#=,\n") {
-		return usageError(fmt.Sprintf("node ID %q must not contain '#', '=', ',' or a newline", name))
+		return usageError(fmt.Sprintf("member name %q must not contain '#', '=', ',' or a newline", name))
 	}
 	return nil
 }

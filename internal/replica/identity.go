@@ -127,7 +127,7 @@ func (d *directory) loadIdentity(name string, initialCluster map[string]string) 
 	case id.OutlivedBy != nil:
 		return id.OutlivedBy.supersededError(d)
 	case name != "" && name != id.NodeID:
-		return permanentErrorf("data directory %s belongs to node %s, not %s: start it with --node-id %s, or with another directory",
+		return permanentErrorf("data directory %s belongs to member %s, not %s: start it with --node-id %s, or with another directory",
 			d.path, id.NodeID, name, id.NodeID)
 	}
 	return nil
@@ -140,7 +140,7 @@ func (d *directory) createIdentity(name string, initialCluster map[string]string
 		}
 	}
 	if initialCluster != nil && initialCluster[name] == "" {
-		return permanentErrorf("the initial cluster does not include this node, %s", name)
+		return permanentErrorf("the initial cluster does not include this member, %s", name)
 	}
 	d.id.Store(&identity{NodeID: name, Incarnation: peer.RandomID()})
 	return d.writeError(d.identity().writeTo(d.path, d.writeFile))

@@ -281,7 +281,7 @@ func TestMovedErrorNamesCluster(t *testing.T) {
 		c.waitConverged(l)
 		cfg := c.stop(n)
 		cfg.PeerAddress = memnet.Address()
-		if _, err := c.tryStart(cfg); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+l.ClusterID()+", which knows node "+n.nodeID) {
+		if _, err := c.tryStart(cfg); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+l.ClusterID()+", which knows member "+n.nodeID) {
 			t.Errorf("start returned %v", err)
 		}
 	})

@@ -208,7 +208,7 @@ func (m *membership) queryID(name, address string) (raft.ServerID, error) {
 	case reply.History:
 		return "", fmt.Errorf("it belongs to cluster %s", reply.ClusterID)
 	case peer.Name(reply.NodeID) != name:
-		return "", fmt.Errorf("the node at that address is %s", peer.Name(reply.NodeID))
+		return "", fmt.Errorf("the server at that address is %s", peer.Name(reply.NodeID))
 	}
 	return reply.NodeID, nil
 }

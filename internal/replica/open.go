@@ -214,7 +214,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 	close(r.life.started)
 	if n := len(r.servers()); n > 1 && !r.hasPort() {
 		r.raft.Shutdown().Error()
-		return permanentErrorf("data directory %s belongs to a cluster of %d members: set this node's --peer-address", dir, n)
+		return permanentErrorf("data directory %s belongs to a cluster of %d members: set this member's --peer-address", dir, n)
 	}
 	return nil
 }
@@ -262,7 +262,7 @@ func (r *Replica) onNote(n note) {
 	case n.ClusterID == "", n.ClusterID == id.ClusterID && id.Begun: // a snapshot may predate the cluster ID
 	case id.ClusterID == "", n.ClusterID == id.ClusterID:
 		if err := r.dir.update(func(id *identity) { id.ClusterID, id.Begun, id.List = n.ClusterID, true, nil }); err != nil {
-			r.life.fail(fmt.Errorf("cannot write this node's identity: %w", datadir.Cause(err)))
+			r.life.fail(fmt.Errorf("cannot write this member's identity: %w", datadir.Cause(err)))
 		}
 	default:
 		r.life.fail(fmt.Errorf("the log belongs to cluster %s, but the data directory belongs to cluster %s", n.ClusterID, id.ClusterID))

@@ -161,7 +161,7 @@ func (s *successor) clusterError() error {
 // options.
 func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
-	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this node will not start until you choose one; "+
+	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
 		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
 		d.path, cluster, s.clusterError(), cluster, d.path, s.rejoinAdvice(d))
 }
@@ -176,13 +176,14 @@ func (s *successor) rejoinAdvice(d *directory) (advice string) {
 	case peer.Name(s.NodeID) == name, aside != "" && s.Known != was: // another member has replaced it
 		advice = renamed
 	case aside != "":
-		advice = fmt.Sprintf("move %s out of this directory, and start the node with that as its data directory", aside)
+		advice = fmt.Sprintf("move %s out of this directory, and start the member with that as its data directory", aside)
 	default: // the member with its name may be this node, with its former directory
 		advice = fmt.Sprintf("start it with its directory from cluster %s; if that is lost: %s or, if no other %s is running, run distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
 	}
 	if s.Lower {
-		advice += fmt.Sprintf("; but if this node has granted locks, guards will reject that cluster's lower tokens: "+
-			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force, start this node, and let the others join it with empty directories", d.path, name)
+		advice += fmt.Sprintf("; but if this member has granted locks, guards will reject that cluster's lower tokens: "+
+			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force, "+
+			"start this member, and let the others join it with empty directories", d.path, name)
 	}
 	return advice
 }

@@ -330,7 +330,7 @@ func (c *Config) checkMember() error {
 	case c.InitialCluster != nil && c.Join != "":
 		return fieldErrorf("{InitialCluster} and {Join} cannot be combined: the first creates a cluster, the second joins an existing one")
 	case c.InitialCluster != nil && c.InitialCluster[c.NodeID] != c.PeerAddress:
-		return fieldErrorf("{InitialCluster} must include this node's {NodeID} and {PeerAddress}: %s=%s", c.NodeID, c.PeerAddress)
+		return fieldErrorf("{InitialCluster} must include this member's {NodeID} and {PeerAddress}: %s=%s", c.NodeID, c.PeerAddress)
 	case c.PeerAddress != "" && c.InMemory:
 		return fieldErrorf("{InMemory} and {PeerAddress} cannot be combined: a cluster member must keep its log on disk")
 	case c.ElectionTimeout < 50*time.Millisecond || c.ElectionTimeout > time.Minute:

@@ -122,13 +122,13 @@ func (s *Server) joinAdvice(kind connerr.Kind) zap.Field {
 	var advice string
 	switch kind {
 	case connerr.ServerRequiresTLS:
-		advice = "the --join server requires TLS: restart this node with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server; or "
+		advice = "the --join server requires TLS: restart this member with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server; or "
 	case connerr.UnknownAuthority:
-		advice = "restart this node with a --tls-client-ca that includes the CA of the --join server; or "
+		advice = "restart this member with a --tls-client-ca that includes the CA of the --join server; or "
 	case connerr.CertificateRequired:
-		advice = "the --join server requires a client certificate, which a joining node does not send: "
+		advice = "the --join server requires a client certificate, which a joining server does not send: "
 	case connerr.ServerLacksTLS:
-		advice = "the --join server does not use TLS: restart this node without --tls-cert; or "
+		advice = "the --join server does not use TLS: restart this member without --tls-cert; or "
 	default:
 		return zap.Skip()
 	}

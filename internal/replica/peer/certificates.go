@@ -30,7 +30,7 @@ func (n *Network) clientTLS(conn net.Conn, host string) net.Conn {
 	cfg.ServerName, cfg.InsecureSkipVerify = host, true // VerifyConnection and verify replace the host name check
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		if len(s.PeerCertificates) == 0 {
-			return errors.New("the node presented no certificate")
+			return errors.New("the peer presented no certificate")
 		}
 		intermediates := x509.NewCertPool()
 		for _, c := range s.PeerCertificates[1:] {

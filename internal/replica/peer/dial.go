@@ -153,7 +153,7 @@ func (n *Network) exchange(r *response, address string, kind Kind, h Hello) erro
 			verified = n.verifyIntroduction(id, r.conn, address, h.Address != "")
 		}
 		if !verified {
-			return fmt.Errorf("the node at %s claims to be %s, but %w", address, Name(id), errWrongName)
+			return fmt.Errorf("the server at %s claims to be %s, but %w", address, Name(id), errWrongName)
 		}
 	}
 	return nil

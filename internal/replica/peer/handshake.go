@@ -92,23 +92,23 @@ type OtherClusterError struct {
 }
 
 func (e *OtherClusterError) Error() string {
-	return fmt.Sprintf("node %s at %s belongs to cluster %s", Name(e.Node.ID), e.Node.Address, e.ClusterID)
+	return fmt.Sprintf("member %s at %s belongs to cluster %s", Name(e.Node.ID), e.Node.Address, e.ClusterID)
 }
 
 // RemovedError indicates that a member has committed a configuration without this node, at Index.
 type RemovedError struct{ Index uint64 }
 
-func (e *RemovedError) Error() string { return "this node is not a member" }
+func (e *RemovedError) Error() string { return "this server is not a member" }
 
 // WrongNodeError indicates that another node is running at a member's address.
 type WrongNodeError struct{ Want Endpoint }
 
 func (e *WrongNodeError) Error() string {
-	return fmt.Sprintf("the node at %s is not member %s, or has a different data directory", e.Want.Address, Name(e.Want.ID))
+	return fmt.Sprintf("the server at %s is not member %s, or has a different data directory", e.Want.Address, Name(e.Want.ID))
 }
 
 // ErrLegacy indicates that the other node runs a build without incarnations.
-var ErrLegacy = errors.New("the node runs an old build that predates incarnations")
+var ErrLegacy = errors.New("the peer runs an old build that predates incarnations")
 
 func readMessage(from io.Reader, to any) error {
 	var size uint16

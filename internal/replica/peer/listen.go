@@ -177,7 +177,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 	case !legacy && h.To != self:
 		if Name(h.To) == Name(self) && !h.Hinted {
 			if n.firstTime("sought by " + string(h.NodeID)) {
-				logger.Warn("rejected a member that expects this node to have a different data directory", caller, zap.String("cluster", h.ClusterID))
+				logger.Warn("rejected a member that expects this one to have a different data directory", caller, zap.String("cluster", h.ClusterID))
 			}
 			if n.verify(h.NodeID, conn, "") {
 				node.OnOtherIncarnation(h)
@@ -186,7 +186,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return answerOther, reply
 	case h.ClusterID != "" && cluster != "" && h.ClusterID != cluster:
 		if n.firstTime("of " + h.ClusterID + " " + string(h.NodeID)) {
-			logger.Warn("rejected a node from another cluster", caller, zap.String("cluster", h.ClusterID))
+			logger.Warn("rejected a peer from another cluster", caller, zap.String("cluster", h.ClusterID))
 		}
 		return answerStranger, Reply{ClusterID: cluster, NodeID: self}
 	}
@@ -195,7 +195,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return answerRemoved, Reply{ClusterID: cluster, NodeID: self, Index: index}
 	case !n.verify(h.NodeID, conn, ""):
 		if n.firstTime("certificate of " + string(h.NodeID)) {
-			logger.Warn("rejected a node whose certificate does not name it", caller)
+			logger.Warn("rejected a peer whose certificate does not name it", caller)
 		}
 		return 0, reply
 	case legacy:

@@ -28,7 +28,7 @@ type clientKey struct {
 // Conn returns the gRPC connection for a lane to a member, and creates it on first use.
 func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, error) {
 	if n.cfg.Address == "" {
-		return nil, errors.New("this node has no peer address")
+		return nil, errors.New("this server has no peer address")
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -112,7 +112,7 @@ func (n *Network) AboutDisk(member Endpoint, timeout time.Duration) (*peerpb.Abo
 func (n *Network) about(member Endpoint, timeout time.Duration, request *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
 	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, request)
 	if err == nil && about.GetNodeId() != string(member.ID) {
-		return nil, fmt.Errorf("unexpected node at %s: %s", member.Address, about.GetNodeId())
+		return nil, fmt.Errorf("unexpected server at %s: %s", member.Address, about.GetNodeId())
 	}
 	return about, err
 }
