@@ -5,6 +5,7 @@ import { openDialog } from './dialog.js';
 import { bdi, draw, h } from './dom.js';
 import { section } from './lock.js';
 import { ago, count, milliseconds, plural, short, since, until } from './format.js';
+import { faultOf, lagOf, responds } from './health.js';
 import { facts, mark, emptyState } from './views.js';
 
 export function cluster(app) {
@@ -43,19 +44,28 @@ export function cluster(app) {
 
 const bytes = n => n > 1e9 ? `${(n / 1e9).toFixed(1)} GB` : `${(n / 1e6).toFixed(0)} MB`;
 
+function memberMark(status, member) {
+  const fault = faultOf(status, member);
+  if (fault) return mark('lost', fault);
+  return member.leader ? mark('held', 'leader') : mark('free', member.role);
+}
+
+function memberFacts(status, m) {
+  const lag = lagOf(status, m);
+  return facts([
+    m.appliedIndex > 0 && ['Lag', lag ? plural(lag, 'entry', 'entries') : 'none'],
+    m.syncTime && ['Disk sync', short(milliseconds(m.syncTime))],
+    ['Version', m.version],
+    ['Clients', h('code', {}, m.clientAddress || '–')],
+    ['Policy', m.policy ? h('code', {}, m.policy) : 'none'],
+  ]);
+}
+
 function members(status, admin) {
-  const furthest = Math.max(...status.members.map(m => m.appliedIndex));
-  const policies = new Set(status.members.map(m => m.policy));
-  return h('ul', { class: 'cards' }, status.members.map(m => h('li', { key: m.id },
-    h('h3', {}, m.id, ' ', !m.healthy ? mark('lost', 'down') : m.leader ? mark('held', 'leader') : mark('free', m.role)),
-    facts([
-      m.appliedIndex > 0 && ['Lag', furthest - m.appliedIndex ? plural(furthest - m.appliedIndex, 'entry', 'entries') : 'none'],
-      m.syncTime && ['Disk sync', short(milliseconds(m.syncTime))],
-      m.version && ['Version', m.version],
-      ['Clients', h('code', {}, m.clientAddress || '–')],
-      ['Policy', m.policy ? h('code', {}, m.policy) : 'none'],
-    ]),
-    policies.size > 1 && h('p', { class: 'note' }, 'The members have different policies'),
+  return h('ul', { class: 'cards' }, status.members.map(m => h('li', { key: m.id, class: !m.healthy && 'unhealthy' },
+    h('h3', {}, m.id, ' ', memberMark(status, m)),
+    responds(m) ? memberFacts(status, m)
+      : h('p', {}, `Member ${status.nodeId} gets no response from it at `, h('code', {}, m.peerAddress), '. Check its process, its log and the network.'),
     admin && !m.leader && m.role === 'voter' && m.healthy && h('p', { class: 'actions' }, h('button', {
       type: 'button',
       onclick: () => openDialog({

@@ -4,6 +4,7 @@ import { read, signIn, signedIn } from './api.js';
 import { cluster } from './cluster.js';
 import { openDialog } from './dialog.js';
 import { bdi, h, render, visible } from './dom.js';
+import { verdictOf } from './health.js';
 import { lease, leases } from './leases.js';
 import { Live } from './live.js';
 import { lock } from './lock.js';
@@ -11,6 +12,7 @@ import { elections, locks } from './locks.js';
 import { overview } from './overview.js';
 import { Pulse } from './pulse.js';
 import { focusRow } from './table.js';
+import { mark } from './views.js';
 
 const minPaintInterval = 100; // ms; slow paints lengthen the interval to leave time for other work
 const views = { overview, locks, lock, leases, lease, elections, cluster };
@@ -50,9 +52,10 @@ function paintNow() {
   clearTimeout(due);
   due = 0;
   render(document.querySelector('nav.menu'), menu.map(([name, text]) => h('a', { href: `#/${name}`, 'aria-current': (parentView[shown] ?? shown) === name && 'page' }, text)));
-  render(document.querySelector('#state'), state());
-  render(document.querySelector('#notice'), notice());
-  document.body.classList.toggle('old', app.live.state === 'lost');
+  const verdict = verdictOf(app.pulse);
+  render(document.querySelector('#state'), state(verdict));
+  render(document.querySelector('#notice'), healthNotice(verdict), staleNotice());
+  document.body.classList.toggle('old', shown === 'cluster' ? Boolean(app.pulse.failure) : app.live.state === 'lost');
   render(document.querySelector('main'), app.live.state === 'denied' && shown !== 'cluster' ? denied() : view.render());
   render(document.querySelector('#command'), view.command
     ? [h('code', {}, view.command), h('button', { type: 'button', onclick: copy }, 'Copy')]
@@ -62,21 +65,28 @@ function paintNow() {
   took = last - begun;
 }
 
-function state() {
+/** @param {import('./health.js').Verdict} verdict */
+function state({ kind, label }) {
   const { status, failure } = app.pulse;
   return [
-    status && h('a', { href: '#/cluster' }, failure ? 'not responding' : status.leader ? `leader ${status.leader}` : 'no leader'),
+    h('a', { href: '#/cluster', class: 'health', title: 'Cluster health' }, h('i', { class: `dot ${kind}` }), mark(kind, label),
+      !failure && status?.leader && h('span', { class: 'leader' }, `, leader ${status.leader}`)),
     h('span', { class: 'me', title: 'Your principal' }, bdi(rights.principal)),
     h('button', { type: 'button', onclick: signedIn() ? () => authenticate('') : login }, signedIn() ? 'Sign out' : 'Sign in'),
   ];
 }
 
-/** Returns a banner if the displayed data is stale or the cluster has no leader. */
-function notice() {
-  const { live, pulse } = app;
+/** Returns a banner if the cluster is not healthy. @param {import('./health.js').Verdict} verdict */
+function healthNotice({ kind, problems }) {
+  const hasDetails = shown !== 'cluster' && !app.pulse.failure;
+  return problems.length > 0 && h('p', { class: kind }, problems.join(' '), hasDetails && [' ', h('a', { href: '#/cluster' }, 'Show the members')]);
+}
+
+/** Returns a banner if the displayed locks are stale. */
+function staleNotice() {
+  const { live } = app;
   const asOf = live.asOf?.toLocaleTimeString();
-  if (live.state === 'lost') return h('p', { class: 'lost' }, `Reconnecting: ${live.failure.message}. ${asOf ? `Showing data from ${asOf}.` : ''}`);
-  if (pulse.status && !pulse.status.leader) return h('p', { class: 'lost' }, 'The cluster has no leader. No locks can be granted until one is elected.');
+  if (live.state === 'lost') return h('p', {}, `Reconnecting: ${live.failure.message}. ${asOf ? `Showing data from ${asOf}.` : ''}`);
   if (live.state === 'polling') return h('p', {}, `Showing data from ${asOf}: ${live.failure.message}`);
   return null;
 }

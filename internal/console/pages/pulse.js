@@ -37,7 +37,8 @@ export class Pulse {
   }
 
   async #poll() {
-    const [status, now, health] = await Promise.all([read('cluster/status'), metrics(), this.#isAdmin() ? read('cluster/health').catch(() => null) : null]);
+    const optional = request => request.catch(() => null); // a proxy may block /metrics, for example
+    const [status, now, health] = await Promise.all([read('cluster/status'), optional(metrics()), this.#isAdmin() ? optional(read('cluster/health')) : null]);
     this.status = status;
     this.health = health;
     const at = Date.now();
@@ -51,7 +52,7 @@ export class Pulse {
     this.#last = { now, status, at };
     const sameProcess = before?.status.nodeId === status.nodeId && before.status.startedAt === status.startedAt;
     if (!sameProcess) return {}; // a restart resets the metrics, and can skip tokens
-    const delta = name => (now.get(name) ?? 0) - (before.now.get(name) ?? 0);
+    const delta = name => now && before.now ? (now.get(name) ?? 0) - (before.now.get(name) ?? 0) : 0;
     const mean = name => delta(`${name}_count`) > 0 ? 1_000 * delta(`${name}_sum`) / delta(`${name}_count`) : undefined;
     const grants = status.lastToken - before.status.lastToken; // every member sees the tokens, but only the leader's metrics count grants
     return { commit: mean('distlock_commit_seconds'), sync: mean('distlock_fsync_seconds'), grants: Math.max(1_000 * grants / (at - before.at), 0) };
