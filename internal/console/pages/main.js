@@ -11,6 +11,7 @@ import { lock } from './lock.js';
 import { elections, locks } from './locks.js';
 import { overview } from './overview.js';
 import { Pulse } from './pulse.js';
+import { signInPage, tokenNote } from './signin.js';
 import { focusRow } from './table.js';
 import { mark } from './views.js';
 
@@ -28,6 +29,7 @@ const app = {
   may: (verb, name) => rights.allowed.some(a => a.verb === verb && (a.prefix ? name.startsWith(a.name) : name === a.name)),
   paint,
 };
+const signInForm = signInPage(authenticate, paint);
 app.live = new Live(paint);
 app.pulse = new Pulse(onStatus, () => app.may('admin', ''));
 
@@ -56,7 +58,8 @@ function paintNow() {
   render(document.querySelector('#state'), state(verdict));
   render(document.querySelector('#notice'), healthNotice(verdict), staleNotice());
   document.body.classList.toggle('old', shown === 'cluster' ? Boolean(app.pulse.failure) : app.live.state === 'lost');
-  render(document.querySelector('main'), app.live.state === 'denied' && shown !== 'cluster' ? denied() : view.render());
+  if (app.live.state === 'denied' && shown !== 'cluster') paintSignIn();
+  else render(document.querySelector('main'), view.render());
   render(document.querySelector('#command'), view.command
     ? [h('code', {}, view.command), h('button', { type: 'button', onclick: copy }, 'Copy')]
     : h('p', {}, 'No equivalent command: a shell cannot pass text that contains a NUL byte or ends with a newline.'));
@@ -91,11 +94,16 @@ function staleNotice() {
   return null;
 }
 
-const denied = () => h('div', { class: 'nothing' }, h('h1', {}, 'Access denied'), h('p', {}, app.live.failure.message), h('button', { type: 'button', class: 'main', onclick: login }, 'Sign in'));
+function paintSignIn() {
+  const main = document.querySelector('main'), isNew = !main.querySelector('.sign-in');
+  const hasCredentials = signedIn() || rights.principal !== 'anonymous';
+  render(main, signInForm(hasCredentials ? app.live.failure : null));
+  if (isNew) main.querySelector('input').focus();
+}
 
 function login() {
   openDialog({
-    title: 'Sign in', action: 'Sign in', text: 'This tab keeps the token until you sign out or close it.',
+    title: 'Sign in', action: 'Sign in', text: tokenNote,
     fields: [['token', 'Token', '', 'password']],
     run: ({ token }) => authenticate(token),
   });
