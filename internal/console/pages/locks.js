@@ -100,8 +100,8 @@ const cells = (lock, role) => {
   const [first] = lock.holders;
   const state = stateOf(lock);
   return [
-    [h('i', { class: `dot ${state}`, role: 'img', 'aria-label': state === 'delayed' ? 'in lock-delay' : state }), role,
-      h('a', { href: to.lock(lock.name), title: visible(lock.name) }, bdi(lock.name))],
+    h('span', { class: 'lock-name' }, h('i', { class: `dot ${state}`, role: 'img', 'aria-label': state === 'delayed' ? 'in lock-delay' : state }), role,
+      h('a', { href: to.lock(lock.name), title: visible(lock.name) }, bdi(lock.name))),
     first ? [ownerLink(first), lock.holderCount > 1 && h('span', { class: 'quiet' }, ` and ${count(lock.holderCount - 1)} more`)]
       : state === 'held' ? h('span', { class: 'quiet' }, 'hidden by policy') : mark(state, lock.delayed ? delayText(lock) : state),
     first ? String(first.token) : '–',
