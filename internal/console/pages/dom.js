@@ -19,7 +19,7 @@ export const visible = value => value.replace(inValue, escaped);
 /** Wraps user-supplied text so that it cannot reorder the surrounding text. */
 export const bdi = value => h('bdi', {}, value);
 
-const svg = new Set(['svg', 'g', 'path', 'rect', 'circle', 'text', 'title', 'line', 'polyline', 'a']);
+const svg = new Set(['svg', 'g', 'path', 'rect', 'circle', 'text', 'title', 'line', 'polyline', 'a', 'foreignObject']);
 
 /** Creates an element. Event handlers, value, checked and key are set as properties, the rest as attributes. */
 export function h(name, properties, ...children) {

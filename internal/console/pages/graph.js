@@ -9,6 +9,7 @@ import { draw, h, visible } from './dom.js';
 
 const minWidth = 132, maxWidth = 420, padding = 10, lineHeight = 17, maxLines = 4; // px, except for maxLines
 const columnGap = 12, rowGap = 40, gutter = 16, drop = 20; // an edge ends with a vertical drop, which has its label
+const buttonWidth = 96, buttonHeight = 40; // px, with room for the focus ring
 
 const ruler = new OffscreenCanvas(1, 1).getContext('2d');
 ruler.font = '600 13px system-ui, sans-serif'; // the widest font in a box
@@ -59,9 +60,10 @@ function layOut(rows, available) {
   let y = drop + 10; // leaves room for an edge back to the first row
   for (const [row, nodes] of rows.entries()) {
     const room = Math.min(Math.max((available + columnGap) / nodes.length - columnGap, minWidth), maxWidth) - 2 * padding;
-    const sized = nodes.map(({ text, detail = '' }) => {
+    const sized = nodes.map(({ text, detail = '', button }) => {
       const lines = wrap(visible(text), room), details = wrap(detail, room), all = [...lines, ...details];
-      return { row, y, lines, details, width: Math.max(...all.map(widthOf), 60) + 2 * padding, height: all.length * lineHeight + 14 };
+      const width = Math.max(...all.map(widthOf), button ? buttonWidth : 60) + 2 * padding;
+      return { row, y, lines, details, width, height: all.length * lineHeight + 14 + (button ? buttonHeight : 0) };
     });
     const rowBottom = y + Math.max(...sized.map(box => box.height));
     let x = 2 + Math.max(available + columnGap - sized.reduce((sum, box) => sum + box.width + columnGap, 0), 0) / 2;
@@ -93,6 +95,13 @@ function drawNode({ kind, text, detail, href, edges }, { x, y, width, height, li
     [...lines, ...details].map((line, i) => draw('text', { x: x + width / 2, y: y + 20 + i * lineHeight, class: i >= lines.length && 'detail' }, line)));
 }
 
+/** Places a node's button at the bottom of its box. @type {(node: GraphNode, box: Box) => Node} */
+function drawButton({ button, text }, box) {
+  button.setAttribute('aria-description', visible(text));
+  const y = box.y + box.height - buttonHeight - 4;
+  return draw('foreignObject', { x: center(box) - buttonWidth / 2, y, width: buttonWidth, height: buttonHeight }, button);
+}
+
 /** @type {(nodes: GraphNode[]) => Node} */
 export function graph(nodes) {
   const available = document.querySelector('.graph')?.clientWidth;
@@ -106,5 +115,5 @@ export function graph(nodes) {
     draw('g', { 'aria-hidden': 'true' },
       edges.map(({ from, to }) => arrow(from, to, side)),
       [...verbs].map(([to, verb]) => draw('text', { class: 'verb', x: center(to) + 9, y: to.y - 7 }, verb))),
-    [...boxes].map(([node, box]) => drawNode(node, box))));
+    [...boxes].map(([node, box]) => [drawNode(node, box), node.button && drawButton(node, box)])));
 }

@@ -4,11 +4,12 @@ import { change, pastEvents, read, throttled } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
-import { ago, command, count, milliseconds, plural, short, since, nameList } from './format.js';
+import { ago, command, count, milliseconds, short, since, nameList } from './format.js';
+import { holdActions } from './hold.js';
 import { fetched, isMinHoldEvent } from './live.js';
 import { Timeline } from './timeline.js';
 import { delayText, facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
-import { conclusion, nodesOf, otherBlockers } from './waits.js';
+import { conclusion, culpritsOf, isWaiting, nodesOf, otherBlockers } from './waits.js';
 
 const leasesPerTick = 20; // holder leases fetched per tick, in rotation
 
@@ -46,7 +47,9 @@ export function lock(app, { name, ...query }) {
       const hasTimer = now()?.minHold || holders.some(x => x.holdAtMost);
       if (live.get(name) && hasTimer) live.complete([now()]); // a failover can add time, without an event
       if (nextHolder >= holders.length) nextHolder = 0;
-      await Promise.allSettled(holders.slice(nextHolder, nextHolder += leasesPerTick).map(async ({ leaseId }) => {
+      const culprits = waits.explanation ? culpritsOf(waits.explanation).slice(0, leasesPerTick) : [];
+      const due = new Set([...holders.slice(nextHolder, nextHolder += leasesPerTick), ...culprits].map(x => x.leaseId));
+      await Promise.allSettled([...due].map(async leaseId => {
         const { lease } = await read('leases/get', { leaseId });
         leases.set(leaseId, { lease, fetchedAt: Date.now() });
       }));
@@ -66,9 +69,9 @@ export function lock(app, { name, ...query }) {
         state === 'closed' && closedNotice(app, lock),
         h('div', { class: 'halves' },
           lock.holders.length + lock.waiterCount > 0 && h('div', { class: 'parties' },
-            lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases)),
+            lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases, waits.explanation)),
             lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(lock, waits.explanation))),
-          lock.waiterCount > 0 && section('Wait-for graph', waitGraph(waits))),
+          lock.waiterCount > 0 && section('Wait-for graph', waitGraph(app, waits, leases))),
         h('section', { key: 'timeline', class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)), // the key preserves its focus
         recent.length > 0 && section('Recent events', history(recent)),
       ];
@@ -104,7 +107,7 @@ function closedNotice(app, { name, lastToken: token, inLockDelay }) {
       : h('p', { class: 'quiet' }, 'To open it, ', bdi(app.principal), ' needs the force verb for ', bdi(name), '.'));
 }
 
-const holders = (app, lock, leases) => [h('ul', { class: 'cards' }, lock.holders.map(holder => {
+const holders = (app, lock, leases, explanation) => [h('ul', { class: 'cards' }, lock.holders.map(holder => {
   const { lease, fetchedAt } = leases.get(holder.leaseId) ?? {};
   const { value, ...others } = holder.metadata ?? {};
   return h('li', { key: `${holder.token}` },
@@ -122,43 +125,25 @@ const holders = (app, lock, leases) => [h('ul', { class: 'cards' }, lock.holders
       Object.keys(others).length && ['Metadata', metadata(others)],
     ]),
     holder.recall && h('p', { class: 'note' }, nameOr(holder.recall.by, 'A client'), ' has recalled this lock', holder.recall.reason && [': ', bdi(holder.recall.reason)]),
+    isWaiting(explanation, holder.token) && h('p', { class: 'note' }, 'This holder is itself waiting for a lock. The wait-for graph shows what blocks it.'),
     actions(app, lock, holder, lease));
 })), more(lock.holderCount, lock.holders)];
 
-function actions(app, lock, holder, lease) {
-  const { name } = lock, { token } = holder;
-  const hold = lease?.holds.find(x => x.token === token); // the API truncates a long list of holds
-  const also = hold?.locks.map(x => x.name).filter(x => x !== name) ?? [];
-  const missing = [name, ...also].find(x => !app.may('force', x));
-  if (missing) return h('p', { class: 'quiet' }, 'To recall or break this hold, ', bdi(app.principal), ' needs the force verb for ', bdi(missing), '.');
-  const otherLocksNote = also.length ? [` It will also lose ${plural(also.length, 'other lock')} in the same hold: `, nameList(also), '.']
-    : !hold && ' It will also lose any other locks in the same hold.';
-  const by = app.principal;
-  return h('p', { class: 'actions' },
-    h('button', {
-      type: 'button',
-      onclick: () => openDialog({
-        title: ['Recall ', bdi(name)], action: 'Recall',
-        text: [nameOr(holder.owner, 'The holder'), ` will be asked to release the lock, and will lose it if it does not do so in time.`, otherLocksNote],
-        fields: [['within', 'Time allowed for the release', '30s'], ['reason', 'Reason, shown to the holder', '']],
-        run: values => change('locks/recall', { name, token, by, ...values }),
-      }),
-    }, 'Recall…'),
-    h('button', {
-      type: 'button', class: 'danger',
-      onclick: () => openDialog({
-        title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
-        text: [nameOr(holder.owner, 'The holder'), ` will lose the lock immediately, even if it is still using it.`,
-          ' Only a guard at the resource can stop its late writes.', otherLocksNote, lock.minHold && ' The break also opens the closed lock.'],
-        fields: [['reason', 'Reason, shown to the holder', '']],
-        run: ({ reason }) => change('locks/force-release', { name, token, by, reason }),
-      }),
-    }, 'Break…'));
+function actions(app, { name, minHold }, holder, lease) {
+  const offered = holdActions(app, { ...holder, name, minHold }, lease);
+  return offered.refusal ?? h('p', { class: 'actions' }, offered.recall, offered.break);
 }
 
-function waitGraph({ explanation, error }) {
+function waitGraph(app, { explanation, error }, leases) {
   if (error) return h('p', { class: 'quiet' }, `No graph: ${error.unsupported ? 'the server or its leader is too old to explain waits' : error.message}.`);
-  return [h('p', { class: 'quiet' }, explanation ? conclusion(explanation) : 'Loading graph'), graph(explanation ? nodesOf(explanation) : [])];
+  const nodes = explanation ? nodesOf(explanation) : [];
+  let refusal;
+  for (const node of nodes.filter(({ culprit }) => culprit && !culprit.recall)) {
+    const offered = holdActions(app, node.culprit, leases.get(node.culprit.leaseId)?.lease);
+    node.button = offered.recall;
+    refusal ??= offered.refusal;
+  }
+  return [h('p', { class: 'quiet' }, explanation ? conclusion(explanation) : 'Loading graph'), graph(nodes), refusal];
 }
 
 function queue(lock, explanation) {

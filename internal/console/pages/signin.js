@@ -18,6 +18,7 @@ export function signInPage(authenticate, paint) {
     try {
       await authenticate(token);
       token = error = '';
+      e.target.reset();
     } catch (failure) {
       error = failure.message;
     }

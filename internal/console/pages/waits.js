@@ -6,10 +6,11 @@ import { to } from './views.js';
 
 /**
  * @typedef {{name: string, reason: string, parties: number[], holderCount: number, limit: number, permits: number, delayRemaining?: string, minHoldRemaining?: string}} Blocker
- * @typedef {{token: number, leaseId: number, owner: string, principal: string, renewal: string, recall?: object,
+ * @typedef {{name: string, token: number, leaseId: number, owner: string, principal: string, renewal: string, recall?: object,
  *   blockers: Blocker[], waits: number[], truncated: boolean}} Party
  * @typedef {{lock: {name: string, waiterCount: number}, waiters: number[], parties: Party[], roots: number[], cycle: number[]}} Explanation
- * @typedef {{kind: string, text: string, detail?: string, href?: string, edges: Map<GraphNode, string>}} GraphNode edges has each target's label
+ * @typedef {{kind: string, text: string, detail?: string, href?: string, edges: Map<GraphNode, string>, culprit?: Party, button?: Node}} GraphNode
+ *   edges has each target's label, and culprit is the hold to recall
  */
 
 const maxAlike = 2; // of the parties that add nothing to a chain, the rest share one node
@@ -34,8 +35,18 @@ function lockDetail({ reason, holderCount, limit, permits, delayRemaining, minHo
 /** @type {(party: Party) => string} */
 const partyDetail = ({ recall, renewal }) => [recall && 'recalled', renewal === 'late' && 'not renewing'].filter(Boolean).join(', ');
 
+/** Returns the holders that end a chain or are in the cycle: recalling any other leaves the cause in place. @type {(e: Explanation) => Party[]} */
+export const culpritsOf = ({ parties, roots, cycle }) => [...roots, ...cycle].map(index => parties[index]).filter(party => party.token);
+
+/** Whether the holder of a token is itself waiting. @type {(e: ?Explanation, token: number) => boolean} */
+export const isWaiting = (explanation, token) => Boolean(explanation?.parties.some(party => party.token === token && party.waits.length > 0));
+
+/** Holds share a node if they have the same ID. @type {(party: Party) => string} */
+const holderID = party => `holder ${party.leaseId} ${party.waits} ${partyDetail(party)}`;
+
 /** Returns the nodes, starting with the lock's waiters. A client's holds and their waits are one node. @type {(e: Explanation) => GraphNode[]} */
-export function nodesOf({ lock, waiters, parties }) {
+export function nodesOf(explanation) {
+  const { lock, waiters, parties } = explanation;
   /** @type {Map<string, GraphNode>} */
   const nodes = new Map();
   const holderOf = new Map(parties.flatMap((party, index) => party.waits.map(wait => [wait, index])).reverse());
@@ -43,7 +54,7 @@ export function nodesOf({ lock, waiters, parties }) {
 
   function partyNode(request) {
     const index = holderOf.get(request) ?? request, party = parties[index];
-    const id = party.token ? `holder ${party.leaseId} ${party.waits} ${partyDetail(party)}` : `waiter ${index}`;
+    const id = party.token ? holderID(party) : `waiter ${index}`;
     if (nodes.has(id)) return nodes.get(id);
     const node = add(id, { kind: party.token ? 'held' : 'waiting', text: nameOf(party), detail: partyDetail(party), href: to.lease(party.leaseId) });
     for (const { blockers } of [party, ...party.waits.map(wait => parties[wait])]) {
@@ -77,6 +88,12 @@ export function nodesOf({ lock, waiters, parties }) {
     const rest = add('more waiters', { kind: 'waiting', text: `${count(lock.waiterCount - shown.length)} more` });
     if (here) rest.edges.set(lockNode(here), 'waits for');
     first.push(rest);
+  }
+  for (const culprit of culpritsOf(explanation)) {
+    const node = nodes.get(holderID(culprit));
+    if (!node || node.culprit) continue; // it is folded, or has several holds
+    const place = node.edges.size ? 'in the cycle' : 'end of the chain';
+    Object.assign(node, { culprit, kind: 'held culprit', detail: [place, node.detail].filter(Boolean).join(', ') });
   }
   return [...new Set([...first, ...nodes.values()])];
 }

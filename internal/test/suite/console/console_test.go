@@ -689,7 +689,7 @@ func TestPolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	tokens := map[string]string{}
-	for _, name := range []string{"reader", "operator"} {
+	for _, name := range []string{"reader", "operator", "stranger"} {
 		out, err := exec.Command(binary, "token", "new", name, "--tokens", file("tokens")).Output()
 		if err != nil {
 			t.Fatal(err)
@@ -700,9 +700,8 @@ func TestPolicy(t *testing.T) {
 	n.call("locks/acquire", map[string]any{"names": []string{"orders/42"}, "ttl": "5m", "owner": "alice"}, tokens["operator"])
 
 	p := openPage(t, n, "#/lock/orders%2F42")
-	p.waitForText("Access denied")
-	p.waitForText("anonymous may not")
-	p.checkAccessibility("the access denied page")
+	p.waitForAll("h1", "Sign in")
+	p.checkAccessibility("the sign-in page")
 	signIn := func(token string) {
 		t.Helper()
 		p.waitFor("!document.querySelector('dialog')") // a closed one is removed a moment later
@@ -725,7 +724,7 @@ func TestPolicy(t *testing.T) {
 
 	p.goTo("#/lock/orders%2F42")
 	p.do(chromedp.Click("#state button")) // signs out
-	p.waitForText("Access denied")
+	p.waitForAll("h1", "Sign in")
 	signIn(tokens["operator"])
 	p.do(chromedp.Click(".actions button"))
 	p.waitFor("document.querySelector('dialog[open]')")
@@ -741,17 +740,30 @@ func TestPolicy(t *testing.T) {
 
 	p.do(chromedp.Reload())
 	p.waitForText("token:operator needs the force verb") // the tab keeps the token
-	openPage(t, n, "#/locks").waitForText("anonymous may not")
+	openPage(t, n, "#/locks").waitForAll("h1", "Sign in")
 	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) {
 		return cdp.Call(ctx, t, tab.BringToFront, cdp.Empty{})
 	})
 	p.do(chromedp.Click("#state button"), chromedp.Reload()) // signs out
-	p.waitForText("anonymous may not")
+	p.waitForAll("h1", "Sign in")
 
 	signIn(tokens["reader"])
 	p.waitForText("alice")
 	p.do(chromedp.Evaluate[chromedp.Void]("sessionStorage.setItem(sessionStorage.key(0), 'dlk_revoked')"), chromedp.Reload())
-	p.waitFor("document.body.innerText.includes('anonymous may not') && sessionStorage.length + localStorage.length === 0")
+	p.waitFor("document.querySelector('.sign-in') && sessionStorage.length + localStorage.length === 0")
+
+	p.waitFor("document.activeElement.name === 'token'")
+	p.press("dlk_wrong", kb.Enter)
+	p.waitFor("document.querySelector('.sign-in [role=alert]').innerText.includes('unauthenticated')")
+	p.waitFor("document.querySelector('.sign-in input').select() ?? true")
+	p.press(tokens["stranger"], kb.Enter)
+	p.waitForAll("h1", "Access denied")
+	p.waitForText("token:stranger may not")
+	p.waitFor("document.activeElement.name === 'token' && document.activeElement.value === ''")
+	p.press(tokens["reader"], kb.Tab)
+	p.waitFor("dispatchEvent(new Event('repaint'))") // must keep the token, although its field has lost the focus
+	p.press(kb.Enter)
+	p.waitForText("alice")
 }
 
 // TestCrossOriginRequestsAreRejected checks that another site can link to the console, but that

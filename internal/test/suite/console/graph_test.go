@@ -3,12 +3,11 @@ package console
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 )
 
 // drawnEdges lists the arrows as "from > to", by the boxes that each one's tail and head touch.
@@ -60,6 +59,8 @@ func TestGraph(t *testing.T) {
 	n.enqueue(object{"names": []string{long}, "leaseId": last})
 	waitForChain(report, rates, payout, settlement, settler, ledger, compactor, long, settler)
 	p.waitForText("A cycle of waits runs through")
+	p.waitForAll(".graph .culprit .detail", "in the cycle,in the cycle")
+	p.waitForAll(".graph button", "Recall…,Recall…")
 	p.size(360, 800)
 	p.waitFor(labelsFit + " && [...document.querySelectorAll('.graph text')].some(e => /^….*-end$/.test(e.textContent))")
 	if wide := get(p, chromedp.Evaluate[int]("document.documentElement.scrollWidth")); wide > 360 {
@@ -67,18 +68,38 @@ func TestGraph(t *testing.T) {
 	}
 }
 
+// TestRecallAtEndOfChain recalls the holder that blocks the lock's own holder.
+func TestRecallAtEndOfChain(t *testing.T) {
+	n := serve(t).ready()
+	root := n.call("leases/grant", object{"ttl": "1h", "owner": "import"}, "")["leaseId"]
+	n.call("locks/acquire", object{"names": []string{"rates", "quotes"}, "leaseId": root}, "")
+	lease := n.call("leases/grant", object{"ttl": "1h", "owner": "settlement"}, "")["leaseId"]
+	n.call("locks/acquire", object{"names": []string{"ledger"}, "leaseId": lease}, "")
+	n.enqueue(object{"names": []string{"rates"}, "leaseId": lease})
+	n.enqueue(object{"names": []string{"ledger"}, "owner": "report"})
+
+	p := openPage(t, n, "#/lock/ledger")
+	p.waitForAll(".graph .culprit text", "import,end of the chain")
+	p.waitForText("This holder is itself waiting")
+	p.waitFor(`(() => { // the dialog lists the hold's other locks once the page has fetched its lease
+		document.querySelector('dialog')?.remove();
+		document.querySelector('.graph button').click();
+		return document.querySelector('dialog').innerText.includes('It will also lose 1 other lock in the same hold: quotes.');
+	})()`)
+	p.waitForAll("dialog h2", "Recall rates")
+	p.press(kb.Enter)
+	p.waitForAll(".graph .culprit text", "import,end of the chain, recalled")
+	p.waitForAll(".graph button", "")
+}
+
 // TestGraphWithOldLeader checks that the rest of the page works if the leader cannot explain waits.
 func TestGraphWithOldLeader(t *testing.T) {
 	n := serve(t).ready()
 	n.hold("job", "alice")
 	n.enqueue(object{"names": []string{"job"}, "owner": "bob"})
-	mux := http.NewServeMux()
-	mux.Handle("/", &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", n.http }})
-	mux.HandleFunc("/v1/locks/explain", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotImplemented) })
-	proxy := httptest.NewServer(mux)
-	defer proxy.Close()
-	defer proxy.CloseClientConnections() // a watch never closes by itself
-	p := openPage(t, &node{t: t, http: proxy.Listener.Addr().String()}, "#/lock/job")
+	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
+		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotImplemented) },
+	}), "#/lock/job")
 	p.waitForText("No graph: the server or its leader is too old to explain waits.")
 	p.waitForAll(".queue .why", "held by alice")
 }

@@ -38,3 +38,25 @@ func TestSortAndSearch(t *testing.T) {
 	p.goTo("#/leases?search=E&sort=-owner")
 	p.waitForAll(".list td.who", "zoe,eve,Web-7d9f")
 }
+
+// TestLongTextOnPhone checks which end of a name and of an owner remains visible.
+func TestLongTextOnPhone(t *testing.T) {
+	const name = "payments/settlement/europe/batch-0042"
+	n := serve(t).ready()
+	n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": "settlement-worker-7d9f8b6c5d-x2k9p:1", "metadata": object{"value": "x"}}, "")
+	p := openPage(t, n, "#/")
+	p.size(360, 800)
+	const visibleEnd = `(link => {
+		if (!link) return '';
+		const box = link.getBoundingClientRect(), text = link.firstChild.getBoundingClientRect();
+		return (text.left > box.left - 1 ? 'start' : '') + (text.right < box.right + 1 ? 'end' : '');
+	})`
+	for _, view := range []struct{ at, title string }{{"#/locks", "Locks"}, {"#/elections", "Elections"}, {"#/leases", "Leases"}} {
+		p.goTo(view.at)
+		p.waitForAll("h1", view.title)
+		p.waitFor(visibleEnd + "(document.querySelector('td.who a')) === 'start'")
+		if view.title != "Leases" {
+			p.waitFor(visibleEnd + "(document.querySelector('td.name a')) === 'end'")
+		}
+	}
+}

@@ -1,0 +1,48 @@
+// The actions on a hold: recall and break.
+
+import { change } from './api.js';
+import { openDialog } from './dialog.js';
+import { bdi, h } from './dom.js';
+import { nameList, plural } from './format.js';
+
+/**
+ * @typedef {{principal: string, may: (verb: string, name: string) => boolean}} Caller
+ * @typedef {{holds: {token: number, locks: {name: string}[]}[]}} Lease
+ */
+
+/**
+ * Returns the buttons for a hold, or else a refusal that names the missing right.
+ * @param {Caller} app
+ * @param {{name: string, token: number, owner: string, minHold?: boolean}} holder name is the lock's
+ * @param {Lease} [lease] the holder's lease, if it has been fetched
+ * @returns {{refusal?: Node, recall?: Node, break?: Node}}
+ */
+export function holdActions(app, { name, token, owner, minHold }, lease) {
+  const hold = lease?.holds.find(x => x.token === token); // the API truncates a long list of holds
+  const also = hold?.locks.map(x => x.name).filter(x => x !== name) ?? [];
+  const missing = [name, ...also].find(x => !app.may('force', x));
+  if (missing) {
+    return { refusal: h('p', { class: 'quiet' }, 'To recall or break this hold, ', bdi(app.principal), ' needs the force verb for ', bdi(missing), '.') };
+  }
+  const otherLocksNote = () => also.length ? [` It will also lose ${plural(also.length, 'other lock')} in the same hold: `, nameList(also), '.']
+    : !hold && ' It will also lose any other locks in the same hold.';
+  const who = () => owner ? bdi(owner) : 'The holder';
+  const by = app.principal;
+  const askRecall = () => openDialog({
+    title: ['Recall ', bdi(name)], action: 'Recall',
+    text: [who(), ' will be asked to release the lock, and will lose it if it does not do so in time.', otherLocksNote()],
+    fields: [['within', 'Time allowed for the release', '30s'], ['reason', 'Reason, shown to the holder', '']],
+    run: values => change('locks/recall', { name, token, by, ...values }),
+  });
+  const askBreak = () => openDialog({
+    title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
+    text: [who(), ' will lose the lock immediately, even if it is still using it.',
+      ' Only a guard at the resource can stop its late writes.', otherLocksNote(), minHold && ' The break also opens the closed lock.'],
+    fields: [['reason', 'Reason, shown to the holder', '']],
+    run: ({ reason }) => change('locks/force-release', { name, token, by, reason }),
+  });
+  return {
+    recall: h('button', { type: 'button', onclick: askRecall }, 'Recall…'),
+    break: h('button', { type: 'button', class: 'danger', onclick: askBreak }, 'Break…'),
+  };
+}
