@@ -20,6 +20,7 @@ export function cluster(app) {
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Cluster'), h('p', { role: 'status' }, plural(status.members.length, 'member'), ', ', status.leader ? `leader ${status.leader}` : mark('lost', 'no leader'), ` in term ${count(status.term)}`)),
         section('Members', members(status, admin)),
+        status.settings?.differences.length > 0 && section('Settings that differ', differences(status.settings.differences)),
         !admin && h('p', { class: 'quiet' }, 'To transfer leadership or view limits and certificates, ', bdi(app.principal), ' needs the admin verb.'),
         h('div', { class: 'plots' },
           plot('Grants per second', samples, s => s.grants, n => count(Math.round(n))),
@@ -74,6 +75,13 @@ function members(status, admin) {
       }),
     }, 'Make leader…')))));
 }
+
+/** @type {(all: import('./health.js').Difference[]) => Node} */
+const differences = all => h('ul', { class: 'plain differences' }, all.map(({ name, variants }) => {
+  const files = variants.filter(v => !v.value);
+  const valueOf = variant => variant.value ? bdi(variant.value) : variant === files[0] ? 'one file' : 'another file';
+  return h('li', { key: name }, h('code', {}, `--${name}`), ' ', variants.map((v, i) => [i > 0 && '; ', valueOf(v), ` on ${v.members.join(', ')}`]));
+}));
 
 const limits = usage => h('ul', { class: 'limits' }, usage.map(({ of, used, most }) => h('li', { key: of },
   h('span', {}, of), h('span', { class: used > 0.8 * most ? 'bar full' : 'bar', 'aria-hidden': 'true' }, h('span', { 'width%': Math.min(100 * used / most, 100) })),

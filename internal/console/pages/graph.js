@@ -1,10 +1,12 @@
 // Draws a directed graph from top to bottom. Labels wrap to fit their boxes.
 
 import { draw, h, visible } from './dom.js';
+import { inferredVerb } from './waits.js';
 
 /**
  * @import { GraphNode } from './waits.js'
  * @typedef {{row: number, x: number, y: number, width: number, height: number, rowBottom: number, lines: string[], details: string[]}} Box
+ * @typedef {{from: Box, to: Box, verb: string}} Edge
  */
 
 const minWidth = 132, maxWidth = 420, padding = 10, lineHeight = 17, maxLines = 4; // px, except for maxLines
@@ -79,11 +81,11 @@ function layOut(rows, available) {
 /** @type {(box: Box) => number} */
 const center = box => box.x + box.width / 2;
 
-/** Draws an arrow. Unless it leads to the next row, it detours along the right side. @type {(from: Box, to: Box, side: number) => Node} */
-function arrow(from, to, side) {
+/** Draws an arrow. Unless it leads to the next row, it detours along the right side. @type {(edge: Edge, side: number) => Node} */
+function arrow({ from, to, verb }, side) {
   const x1 = center(from), x2 = center(to), y1 = from.rowBottom, y2 = to.y - drop;
   const route = to.row === from.row + 1 ? `V${y1}C${x1} ${y2} ${x2} ${y1} ${x2} ${y2}` : `V${y1 + 8}H${side}V${y2 - 4}H${x2}`;
-  return draw('g', { class: 'edge' },
+  return draw('g', { class: verb === inferredVerb ? 'edge inferred' : 'edge' },
     draw('path', { d: `M${x1} ${from.y + from.height}${route}V${to.y - 6}` }), draw('path', { class: 'arrowhead', d: `M${x2} ${to.y - 1}l-4 -8h8z` }));
 }
 
@@ -110,10 +112,11 @@ export function graph(nodes) {
   const boxes = layOut(rowsOf(nodes), available - gutter - 4);
   const side = Math.max(...[...boxes.values()].map(box => box.x + box.width)) + gutter - 2;
   const edges = nodes.flatMap(node => [...node.edges].map(([target, verb]) => ({ from: boxes.get(node), to: boxes.get(target), verb })));
-  const verbs = new Map(edges.map(({ to, verb }) => [to, verb]));
+  const certain = edges.filter(({ verb }) => verb !== inferredVerb);
+  const verbs = new Map([...edges, ...certain].map(({ to, verb }) => [to, verb])); // a box has one label, and a certain edge wins
   return h('div', frame, draw('svg', { width: Math.max(side + 2, available), height: Math.max(...[...boxes.values()].map(box => box.rowBottom)) + 10 },
     draw('g', { 'aria-hidden': 'true' },
-      edges.map(({ from, to }) => arrow(from, to, side)),
+      edges.map(edge => arrow(edge, side)),
       [...verbs].map(([to, verb]) => draw('text', { class: 'verb', x: center(to) + 9, y: to.y - 7 }, verb))),
     [...boxes].map(([node, box]) => [drawNode(node, box), node.button && drawButton(node, box)])));
 }

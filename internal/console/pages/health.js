@@ -2,9 +2,13 @@
 
 /**
  * @typedef {{id: string, role: string, leader: boolean, healthy: boolean, appliedIndex: number, version: string, policy: string}} Member
- * @typedef {{nodeId: string, leader: string, members: Member[]}} Status
+ * @typedef {{name: string, variants: {members: string[], value: string}[]}} Difference name is a flag's, and a file has no value
+ * @typedef {{nodeId: string, leader: string, members: Member[], settings?: {differences: Difference[]}}} Status
  * @typedef {{kind: string, label: string, problems: string[]}} Verdict kind is a status color, and each problem is a sentence or two
  */
+
+/** The flags of the files that decide who may call, apart from the policy. Other settings differ during any rolling restart that changes them. */
+const accessFiles = ['tokens', 'issuers', 'tls-client-ca', 'tls-trust-domain'];
 
 const and = new Intl.ListFormat('en');
 
@@ -34,9 +38,13 @@ function faults(status) {
 }
 
 /** @type {(status: Status) => string[]} */
-function differences({ members }) {
-  const policies = new Set(members.filter(responds).map(m => m.policy));
-  return policies.size > 1 ? ['The members have different policies. Deploy the same policy file to all of them.'] : [];
+function differences({ members, settings }) {
+  const policies = new Set(members.filter(responds).map(m => m.policy)); // servers that compare no settings report these too
+  const files = (settings?.differences ?? []).filter(d => accessFiles.includes(d.name)).map(d => `--${d.name}`);
+  return [
+    policies.size > 1 && 'The members have different policies. Deploy the same policy file to all of them.',
+    files.length > 0 && `The members have different files for ${and.format(files)}. Deploy the current ones to all of them.`,
+  ].filter(Boolean);
 }
 
 /** Warns if the healthy voters are a bare majority. @type {(status: Status) => string[]} */

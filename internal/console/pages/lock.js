@@ -9,7 +9,7 @@ import { holdActions } from './hold.js';
 import { fetched, isMinHoldEvent } from './live.js';
 import { Timeline } from './timeline.js';
 import { delayText, facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
-import { conclusion, culpritsOf, isWaiting, nodesOf, otherBlockers } from './waits.js';
+import { conclusion, culpritsOf, nodesOf, otherBlockers, waitingNote } from './waits.js';
 
 const leasesPerTick = 20; // holder leases fetched per tick, in rotation
 
@@ -109,6 +109,7 @@ function closedNotice(app, { name, lastToken: token, inLockDelay }) {
 
 const holders = (app, lock, leases, explanation) => [h('ul', { class: 'cards' }, lock.holders.map(holder => {
   const { lease, fetchedAt } = leases.get(holder.leaseId) ?? {};
+  const waiting = waitingNote(explanation, holder.token);
   const { value, ...others } = holder.metadata ?? {};
   return h('li', { key: `${holder.token}` },
     h('h3', {}, ownerLink(holder)),
@@ -125,7 +126,7 @@ const holders = (app, lock, leases, explanation) => [h('ul', { class: 'cards' },
       Object.keys(others).length && ['Metadata', metadata(others)],
     ]),
     holder.recall && h('p', { class: 'note' }, nameOr(holder.recall.by, 'A client'), ' has recalled this lock', holder.recall.reason && [': ', bdi(holder.recall.reason)]),
-    isWaiting(explanation, holder.token) && h('p', { class: 'note' }, 'This holder is itself waiting for a lock. The wait-for graph shows what blocks it.'),
+    waiting && h('p', { class: 'note' }, waiting),
     actions(app, lock, holder, lease));
 })), more(lock.holderCount, lock.holders)];
 

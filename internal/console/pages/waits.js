@@ -7,11 +7,14 @@ import { to } from './views.js';
 /**
  * @typedef {{name: string, reason: string, parties: number[], holderCount: number, limit: number, permits: number, delayRemaining?: string, minHoldRemaining?: string}} Blocker
  * @typedef {{name: string, token: number, leaseId: number, owner: string, principal: string, renewal: string, recall?: object,
- *   blockers: Blocker[], waits: number[], truncated: boolean}} Party
+ *   blockers: Blocker[], waits: number[], waitsInferred?: boolean, truncated: boolean}} Party
  * @typedef {{lock: {name: string, waiterCount: number}, waiters: number[], parties: Party[], roots: number[], cycle: number[]}} Explanation
  * @typedef {{kind: string, text: string, detail?: string, href?: string, edges: Map<GraphNode, string>, culprit?: Party, button?: Node}} GraphNode
  *   edges has each target's label, and culprit is the hold to recall
  */
+
+/** The label of an edge that the server has only inferred from an owner. */
+export const inferredVerb = 'may wait for';
 
 const maxAlike = 2; // of the parties that add nothing to a chain, the rest share one node
 
@@ -38,11 +41,14 @@ const partyDetail = ({ recall, renewal }) => [recall && 'recalled', renewal === 
 /** Returns the holders that end a chain or are in the cycle: recalling any other leaves the cause in place. @type {(e: Explanation) => Party[]} */
 export const culpritsOf = ({ parties, roots, cycle }) => [...roots, ...cycle].map(index => parties[index]).filter(party => party.token);
 
-/** Whether the holder of a token is itself waiting. @type {(e: ?Explanation, token: number) => boolean} */
-export const isWaiting = (explanation, token) => Boolean(explanation?.parties.some(party => party.token === token && party.waits.length > 0));
+/** Says that the holder of a token is itself waiting, or returns ''. @type {(e: ?Explanation, token: number) => string} */
+export function waitingNote(explanation, token) {
+  const party = explanation?.parties.find(x => x.token === token && x.waits.length > 0);
+  return party ? `This holder ${party.waitsInferred ? 'may itself be' : 'is itself'} waiting for a lock. See the wait-for graph.` : '';
+}
 
 /** Holds share a node if they have the same ID. @type {(party: Party) => string} */
-const holderID = party => `holder ${party.leaseId} ${party.waits} ${partyDetail(party)}`;
+const holderID = party => `holder ${party.leaseId} ${party.waits} ${party.waitsInferred} ${partyDetail(party)}`;
 
 /** Returns the nodes, starting with the lock's waiters. A client's holds and their waits are one node. @type {(e: Explanation) => GraphNode[]} */
 export function nodesOf(explanation) {
@@ -58,7 +64,7 @@ export function nodesOf(explanation) {
     if (nodes.has(id)) return nodes.get(id);
     const node = add(id, { kind: party.token ? 'held' : 'waiting', text: nameOf(party), detail: partyDetail(party), href: to.lease(party.leaseId) });
     for (const { blockers } of [party, ...party.waits.map(wait => parties[wait])]) {
-      for (const blocker of blockers) node.edges.set(lockNode(blocker), 'waits for');
+      for (const blocker of blockers) node.edges.set(lockNode(blocker), party.waitsInferred ? inferredVerb : 'waits for');
     }
     return node;
   }
@@ -102,9 +108,12 @@ export function nodesOf(explanation) {
 export function conclusion({ parties, roots, cycle }) {
   const names = indexes => [...new Set(indexes.map(index => nameOf(parties[index])))];
   const list = all => [all.slice(0, 3).map((name, i) => [i > 0 && ', ', bdi(name)]), all.length > 3 && ' and others'];
+  const guesses = [...parties.keys()].filter(index => parties[index].waitsInferred);
   return [
     cycle.length > 0 && ['A cycle of waits runs through ', list(names(cycle)), '. It may be a deadlock. '],
     roots.length > 0 && ['The chain ends at ', list(names(roots)), '. '],
+    guesses.length > 0 && ['A dashed arrow is inferred from the owner: if independent threads or processes share the owner ', list(names(guesses)),
+      ', the chain may end there instead. '],
     parties.some(party => party.truncated) && 'The graph is too large to show in full.',
   ];
 }

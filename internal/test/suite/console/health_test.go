@@ -101,6 +101,13 @@ func TestHealthVerdicts(t *testing.T) {
 		p.waitForAll(".health .mark", c.label)
 		p.waitForAll(".cards h3", c.cards)
 	}
+	status["settings"] = object{"differences": []object{
+		{"name": "max-ttl", "variants": []object{{"members": []string{"a"}, "value": "1h"}, {"members": []string{"b"}, "value": "2h"}}},
+		{"name": "tokens", "variants": []object{{"members": []string{"a"}, "value": ""}, {"members": []string{"b"}, "value": ""}}},
+	}}
+	report("a", down)
+	p.waitForHealth("degraded", "The members have different files for --tokens.")
+	p.waitForAll(".differences li", "--max-ttl 1h on a; 2h on b,--tokens one file on a; another file on b")
 	if text := p.text(); strings.Count(text, "Policy") != 2 {
 		t.Errorf("page = %q, want a policy only for the two members that respond", text)
 	}
