@@ -25,6 +25,12 @@ func (n *node) intercept(handlers map[string]http.HandlerFunc) *node {
 	return &node{t: n.t, http: proxy.Listener.Addr().String()}
 }
 
+// pollFaster shortens the two seconds between the page's status requests.
+func (p *page) pollFaster() {
+	p.t.Helper()
+	p.waitFor("(wait => window.setTimeout = (run, ms) => wait(run, ms === 2000 ? 50 : ms))(setTimeout)")
+}
+
 // waitForHealth waits until the header shows a label, and the banner contains a text.
 func (p *page) waitForHealth(label, banner string) {
 	p.t.Helper()
@@ -37,6 +43,7 @@ func TestHealthOnEveryPage(t *testing.T) {
 	nodes, leader := cluster(t)
 	first, second := (leader+1)%3, (leader+2)%3
 	p := openPage(t, nodes[leader], "#/")
+	p.pollFaster()
 	p.size(360, 800)
 	p.waitForHealth("healthy", "")
 
@@ -81,7 +88,7 @@ func TestHealthVerdicts(t *testing.T) {
 		"/metrics":           http.NotFound,
 		"/v1/cluster/status": func(w http.ResponseWriter, _ *http.Request) { w.Write(response.Load().([]byte)) },
 	}), "#/cluster")
-	p.waitFor("(wait => window.setTimeout = (run, ms) => wait(run, Math.min(ms, 50)))(setTimeout)") // shortens the poll interval
+	p.pollFaster()
 
 	down := object{"healthy": false, "appliedIndex": 0, "version": "", "policy": ""}
 	for _, c := range []struct {
