@@ -69,7 +69,8 @@ export function lock(app, { name, ...query }) {
         state === 'closed' && closedNotice(app, lock),
         h('div', { class: 'halves' },
           lock.holders.length + lock.waiterCount > 0 && h('div', { class: 'parties' },
-            lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder', holders(app, lock, leases, waits.explanation)),
+            lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder',
+              holders(app, lock, leases, waits.explanation)),
             lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(lock, waits.explanation))),
           lock.waiterCount > 0 && section('Wait-for graph', waitGraph(app, waits, leases))),
         h('section', { key: 'timeline', class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)), // the key preserves its focus
