@@ -21,6 +21,9 @@ func (l *loop) handleEvent(e *Event, now time.Duration) {
 		}
 	case machine.EventGranted:
 		l.witnessGrant(e)
+		if e.Waited {
+			l.observeGroups(e)
+		}
 		if e.Own {
 			l.armLease(e.Lease, time.Duration(e.TTL), now)
 		}
@@ -34,6 +37,7 @@ func (l *loop) handleEvent(e *Event, now time.Duration) {
 		}
 	case machine.EventHoldEnded:
 		l.holdEnded(e)
+		l.observeGroups(e)
 	case machine.EventAbandoned:
 		l.waiterRemoved(e)
 	case machine.EventRecalled:

@@ -15,6 +15,13 @@ type Observer interface {
 	Committed(commands int, took time.Duration)
 	// Turned reports the duration of a loop turn, excluding the wait for the next one.
 	Turned(took time.Duration)
+
+	// GroupWaited reports a grant that had to wait, once for each of its groups; see Groups.
+	GroupWaited(group int, waited time.Duration)
+	// GroupHeld reports a hold that was released or lost, once for each of its groups.
+	GroupHeld(group int, held time.Duration)
+	// GroupLost follows GroupHeld if the hold was lost.
+	GroupLost(group int, cause string)
 }
 
 type nopObserver struct{}
@@ -24,3 +31,7 @@ func (nopObserver) Expired(time.Duration)        {}
 func (nopObserver) Lost(bool, string)            {}
 func (nopObserver) Committed(int, time.Duration) {}
 func (nopObserver) Turned(time.Duration)         {}
+
+func (nopObserver) GroupWaited(int, time.Duration) {}
+func (nopObserver) GroupHeld(int, time.Duration)   {}
+func (nopObserver) GroupLost(int, string)          {}

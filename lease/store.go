@@ -22,6 +22,9 @@ type Store struct {
 	oldest     uint64        // lowest revision in the ring; above the machine's if the ring is empty
 	waiting    waitingWatchers
 	subscriber Subscriber // may be nil
+
+	groups       *Groups // nil for none; set before the store is shared
+	lastReleases []int64 // by group; see LastReleases
 }
 
 // Subscriber receives every change of a Store, in order. Its methods run while the store is
@@ -69,6 +72,9 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 			s.recent[0] = nil
 			s.recent = s.recent[1:]
 		}
+	}
+	if s.groups != nil {
+		s.recordReleases(events)
 	}
 	s.waiting.notify(out.Events)
 	if s.subscriber != nil {

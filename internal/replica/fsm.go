@@ -48,6 +48,9 @@ type note struct {
 	Level machine.Level `json:"level,omitempty"`
 	// Chain, in a snapshot, is the digest of everything applied.
 	Chain *chain `json:"chain,omitempty"`
+	// LastReleases, in a snapshot, feeds the metrics per group of locks. It depends on the
+	// configuration of the member that took the snapshot. (Level 12.)
+	LastReleases lease.LastReleases `json:"lastReleases,omitempty"`
 }
 
 // noteMark is the first byte of a note entry. A batch starts with its version instead.
@@ -146,6 +149,9 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.chain.Begun != 0 {
 		n.Chain = new(f.chain)
 	}
+	if f.store.Level() >= machine.LevelLastReleases {
+		n.LastReleases = f.store.LastReleases()
+	}
 	return snapshot{n, f.store.View()}, nil
 }
 
@@ -160,6 +166,8 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 		f.restoreErr = err
 		return err
 	}
+	f.store.RestoreLastReleases(n.LastReleases)
+	n.LastReleases = nil // the store has the current ones
 	f.note = n
 	f.note.Chain, f.chain = nil, chain{}
 	if n.Chain != nil {

@@ -33,6 +33,7 @@ const (
 
 	LevelBreakReasons = levelSlotLists // ForceRelease.Reason
 	LevelMinHolds     = levelSlotLists // Acquire.AtLeast
+	LevelLastReleases = LevelUnused    // replicas save each group's last release beside a snapshot
 
 	LevelRevokeReasons = LevelUnused // RevokeLease.Reason
 

@@ -132,7 +132,12 @@ func (m *Machine) abandonOne(c *Abandon) Result {
 		e := m.removeMinHold(name)
 		e.Cause, e.Reason = EndReleased, unusedReason
 	}
-	return m.abandon(c.Lease, []RequestID{c.Request}, false)
+	first := len(m.events)
+	result := m.abandon(c.Lease, []RequestID{c.Request}, false)
+	if first < len(m.events) && m.events[first].Kind == EventHoldEnded {
+		m.events[first].Unused = c.Unused
+	}
+	return result
 }
 
 // hasPassed reports whether a minimum hold time is over by the wall clock. It allows a tenth of

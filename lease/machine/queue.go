@@ -69,7 +69,9 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 	}
 	m.notes.Delete(a.token)
 	m.grants--
-	m.setCause(m.emitAcquisition(EventHoldEnded, l, a), cause, by)
+	e := m.emitAcquisition(EventHoldEnded, l, a)
+	e.Since = a.since
+	m.setCause(e, cause, by)
 	rev := m.revision
 	if delayed {
 		for _, name := range a.names() {
@@ -153,7 +155,8 @@ func (m *Machine) grantWaiter(a *acquisition) {
 	l, fresh := m.editAcquisition(a)
 	m.dequeue(l, a)
 	m.grant(l, fresh)
-	m.events[len(m.events)-1].Waited = true
+	e := &m.events[len(m.events)-1]
+	e.Waited, e.Since = true, a.since
 }
 
 // editAcquisition returns a mutable copy of an acquisition, along with its lease. An implicit

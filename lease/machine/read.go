@@ -103,6 +103,12 @@ func (m *state) EachWaiter(fn func(id LeaseID, own bool, request RequestID, prin
 	})
 }
 
+// EachAcquisition calls fn for every hold and waiter, until fn returns false. since is the stamp of
+// the grant or, for a waiter, of when it joined its queues. names must not be modified.
+func (m *state) EachAcquisition(fn func(names []string, granted bool, since int64) bool) {
+	m.eachAcquisition(func(a *acquisition) bool { return fn(a.names(), a.token != 0, a.since) })
+}
+
 // EachDelay calls fn for every lock-delay that has not ended.
 func (m *state) EachDelay(fn func(name string, d Delay) bool) {
 	m.delays.Scan(func(d delayEntry) bool { return fn(d.name, d.Delay) })

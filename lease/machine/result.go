@@ -326,6 +326,7 @@ type Event struct {
 	Cause    EndCause
 	Own      bool // the lease is implicit
 	Waited   bool // EventGranted: it follows an EventQueued
+	Unused   bool // EventHoldEnded: its client stated that the grant started no work
 	// Elsewhere means that the lease's client did not cause the end: a hold was released by
 	// token alone or by another principal, or a lease was ended by another principal. For an
 	// implicit lease, it is set on the EventLeaseEnded.
@@ -342,6 +343,7 @@ type Event struct {
 	Recall    *Recalled // EventRecalled, and an end that the holder sees as EndRecalled
 	Options   *Options  // EventGranted; nil for most holds
 	Stamp     int64
+	Since     int64       // EventHoldEnded: the stamp of the grant; EventGranted with Waited: that of its EventQueued
 	Principal string      // the lease's principal
 	HandedBy  fence.Token // EventGranted: the hold that was handed over to this one; 0 for none
 	// ByPrincipal is the principal whose command ended, declared or undeclared

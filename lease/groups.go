@@ -1,0 +1,143 @@
+package lease
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Groups assigns each lock to the group with the longest matching name prefix, for metrics. Groups
+// are numbered as in Prefixes. The number len(Prefixes()) stands for all other locks.
+type Groups struct {
+	prefixes []string // sorted
+	parents  []int    // by group: the longest other prefix that matches its own, or -1
+}
+
+// NewGroups returns the groups for a list of distinct prefixes, or nil if the list is empty.
+func NewGroups(prefixes []string) *Groups {
+	if len(prefixes) == 0 {
+		return nil
+	}
+	g := &Groups{prefixes: slices.Sorted(slices.Values(prefixes))}
+	for i, prefix := range g.prefixes {
+		g.parents = append(g.parents, g.matchFrom(i-1, prefix))
+	}
+	return g
+}
+
+// Prefixes returns the prefix of each group. The slice must not be modified.
+func (g *Groups) Prefixes() []string {
+	if g == nil {
+		return nil
+	}
+	return g.prefixes
+}
+
+// groupOf returns a lock's group. Every prefix of the name is also a prefix of the last entry that
+// sorts before the name, so only that entry and its parents can match.
+func (g *Groups) groupOf(name string) int {
+	low, high := 0, len(g.prefixes)
+	for low < high { // slices.BinarySearch compares each pair of strings twice
+		if middle := (low + high) / 2; g.prefixes[middle] <= name {
+			low = middle + 1
+		} else {
+			high = middle
+		}
+	}
+	if group := g.matchFrom(low-1, name); group >= 0 {
+		return group
+	}
+	return len(g.prefixes)
+}
+
+// matchFrom returns the first of a group and its parents that matches a name, or -1.
+func (g *Groups) matchFrom(group int, name string) int {
+	for group >= 0 && !strings.HasPrefix(name, g.prefixes[group]) {
+		group = g.parents[group]
+	}
+	return group
+}
+
+// appendGroup adds a lock's group to a list that lacks it, so that an acquisition of several locks
+// counts once in each group.
+func (g *Groups) appendGroup(list []int, name string) []int {
+	if group := g.groupOf(name); !slices.Contains(list, group) {
+		return append(list, group)
+	}
+	return list
+}
+
+// eachOf calls fn once for each group that an event's locks belong to.
+func (g *Groups) eachOf(e *Event, fn func(group int)) {
+	list := make([]int, 0, 4)
+	for i := range e.Locks {
+		list = g.appendGroup(list, e.Locks[i].Name)
+	}
+	for _, group := range list {
+		fn(group)
+	}
+}
+
+// GroupStatus is the current state of a group's locks.
+type GroupStatus struct {
+	Holds, Waiters         int
+	OldestHold, OldestWait time.Duration
+	LastRelease            int64 // stamp of the last clean release; 0 if none is known
+}
+
+// GroupStatus returns the state of each group by number, or nil without groups. Its cost is linear
+// in the number of leases and acquisitions, but it reads a view, so it does not block writers.
+func (s *Store) GroupStatus(now time.Time) []GroupStatus {
+	if s.groups == nil {
+		return nil
+	}
+	all := make([]GroupStatus, len(s.groups.prefixes)+1)
+	s.mu.Lock()
+	view := s.machine.Copy()
+	for group, stamp := range s.lastReleases {
+		all[group].LastRelease = stamp
+	}
+	s.mu.Unlock()
+
+	var list []int
+	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
+		list = list[:0]
+		for _, name := range names {
+			list = s.groups.appendGroup(list, name)
+		}
+		age := time.Duration(now.UnixNano() - since)
+		for _, group := range list {
+			if status := &all[group]; granted {
+				status.Holds++
+				status.OldestHold = max(status.OldestHold, age)
+			} else {
+				status.Waiters++
+				status.OldestWait = max(status.OldestWait, age)
+			}
+		}
+		return true
+	})
+	return all
+}
+
+// observeGroups reports the end of a wait or a hold to the observer. The loop sees only the events
+// of its own batches, so neither a follower nor a replayed log counts an event again.
+func (l *loop) observeGroups(e *Event) {
+	groups := l.m.store.groups
+	if groups == nil {
+		return
+	}
+	took := time.Duration(max(e.Stamp-e.Since, 0)) // the stamps may come from different clocks
+	groups.eachOf(e, func(group int) {
+		if e.Kind == machine.EventGranted {
+			l.m.observer.GroupWaited(group, took)
+			return
+		}
+		l.m.observer.GroupHeld(group, took)
+		if e.Cause != machine.EndReleased {
+			l.m.observer.GroupLost(group, e.Cause.String())
+		}
+	})
+}

@@ -1,0 +1,92 @@
+package lease
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// TestLongestPrefixWins compares groupOf with a linear search. Two letters make most prefixes overlap.
+func TestLongestPrefixWins(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	word := func() string { return fmt.Sprintf("%b", 2+random.IntN(62))[1:] }
+	for range 500 {
+		prefixes := []string{word(), word(), word(), word(), word(), word()}
+		slices.Sort(prefixes)
+		prefixes = slices.Compact(prefixes)
+		slices.Reverse(prefixes)
+		g := NewGroups(prefixes)
+		labels := slices.Concat(g.Prefixes(), []string{""})
+		for range 20 {
+			name, want := word(), ""
+			for _, prefix := range prefixes {
+				if strings.HasPrefix(name, prefix) && len(prefix) > len(want) {
+					want = prefix
+				}
+			}
+			if got := labels[g.groupOf(name)]; got != want {
+				t.Fatalf("group of %q among %q = %q, want %q", name, prefixes, got, want)
+			}
+		}
+	}
+}
+
+func storeWithGroups(prefixes ...string) *Store {
+	s := NewStore(0)
+	s.SetGroups(NewGroups(prefixes))
+	return s
+}
+
+// releaseAt acquires and releases a lock at a stamp.
+func releaseAt(s *Store, name string, stamp int64) {
+	acquire := &machine.Acquire{Request: RequestID(stamp), Names: []string{name}, Mode: machine.Exclusive, TTL: machine.Duration(time.Minute)}
+	hold := s.Apply(machine.Batch{Stamp: stamp, Commands: []machine.Command{acquire}}).Results[0].Hold
+	s.Apply(machine.Batch{Stamp: stamp, Commands: []machine.Command{&machine.Release{Lease: hold.Lease, Token: hold.Token}}})
+}
+
+func TestLastReleasesMoveBetweenDifferentGroupLists(t *testing.T) {
+	from, to := storeWithGroups("removed", "shared"), storeWithGroups("added", "own", "shared")
+	releaseAt(from, "removed", 1)
+	releaseAt(from, "shared", 900) // by a clock that was ahead
+	releaseAt(from, "shared", 2)
+	releaseAt(from, "unmatched", 3)
+	releaseAt(to, "own", 4)
+	to.RestoreLastReleases(from.LastReleases())
+	if want := []int64{0, 4, 2, 3}; !slices.Equal(to.lastReleases, want) {
+		t.Errorf("last releases = %v, want %v", to.lastReleases, want)
+	}
+}
+
+func TestObservingGroupsDoesNotAllocate(t *testing.T) {
+	l := &loop{m: &Manager{store: storeWithGroups("a", "b"), observer: nopObserver{}}}
+	events := []Event{{Kind: machine.EventHoldEnded, Cause: machine.EndReleased, Locks: []machine.HeldLock{{Name: "a1"}, {Name: "b1"}}}}
+	n := testing.AllocsPerRun(100, func() {
+		l.m.store.recordReleases(events)
+		l.observeGroups(&events[0])
+	})
+	if n != 0 {
+		t.Errorf("a release allocates %v times, want 0", n)
+	}
+}
+
+// BenchmarkGroupStatus measures the pass that a scrape makes over a million holds in 50 groups.
+func BenchmarkGroupStatus(b *testing.B) {
+	var prefixes []string
+	for i := range 50 {
+		prefixes = append(prefixes, fmt.Sprint("jobs/", i, "/"))
+	}
+	s := storeWithGroups(prefixes...)
+	for i := range 1_000_000 {
+		s.Apply(machine.Batch{Commands: []machine.Command{&machine.Acquire{
+			Request: RequestID(i + 1), Names: []string{fmt.Sprint(prefixes[i%50], i)}, Mode: machine.Exclusive, TTL: machine.Duration(time.Hour),
+		}}})
+	}
+	for b.Loop() {
+		s.GroupStatus(time.Time{})
+	}
+}
