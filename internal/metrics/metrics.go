@@ -101,6 +101,7 @@ type Metrics struct {
 	reloads     *prometheus.CounterVec
 	reloaded    *prometheus.GaugeVec
 	backup      *prometheus.GaugeVec // a vector without labels, so that it is absent until the first backup
+	groups      *groupMetrics        // nil without groups
 }
 
 // Config configures Metrics.
@@ -110,6 +111,10 @@ type Config struct {
 	// Causes lists the loss causes, and Reasons the rejection reasons, whose counters start at 0.
 	// Prometheus cannot see an increase in a series that was absent. Other values may appear later.
 	Causes, Reasons []string
+	// Groups lists the prefixes of the groups of locks. A group's number is its index, and OtherGroup
+	// comes last. GroupStatus is called at every scrape if there are groups, and returns them by number.
+	Groups      []string
+	GroupStatus func() []Group
 }
 
 // New creates the metrics of one server.
@@ -152,6 +157,9 @@ func New(cfg Config) *Metrics {
 	}
 	for _, reason := range cfg.Reasons {
 		m.rejections.WithLabelValues(reason)
+	}
+	if len(cfg.Groups) > 0 {
+		m.groups = newGroupMetrics(registry, cfg)
 	}
 	registry.MustRegister(m.calls, statusCollector(cfg.Status),
 		collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile("^/gc/heap/live:bytes$")})),

@@ -107,6 +107,8 @@ type Config struct {
 	// With Pprof, both addresses also serve Go profiles.
 	MetricsAddress string
 	Pprof          bool
+	// MetricsGroups lists lock name prefixes that get their own metrics.
+	MetricsGroups []string
 
 	// Listen and Dial replace the network in tests. They default to package net.
 	Listen func(network, address string) (net.Listener, error)
@@ -191,7 +193,7 @@ func (c *Config) normalize() (errs []error) {
 		return errs
 	}
 	c.Bounds = c.Bounds.WithDefaults()
-	for _, check := range []func() error{c.checkListening, c.checkHTTP, c.checkPorts, c.checkMember, c.checkTLS, c.checkPeerTLS} {
+	for _, check := range []func() error{c.checkListening, c.checkHTTP, c.checkGroups, c.checkPorts, c.checkMember, c.checkTLS, c.checkPeerTLS} {
 		if err := check(); err != nil {
 			errs = append(errs, err)
 		}

@@ -37,6 +37,7 @@ func scrapeAllMetrics(t *testing.T) string {
 			PeerCert: m.file("n1.crt"), PeerKey: m.file("n1.key"), PeerCA: m.file("peer-ca.crt"), SnapshotBytes: 1,
 		}
 		rig.WithHistory(c)
+		c.MetricsGroups = []string{"a"}
 	}).AwaitNewestLevel()
 	r.Reload()
 	r.Cluster().Status(metadata.AppendToOutgoingContext(rig.Soon(t), "authorization", "Bearer eyJ.a.b"), &pb.StatusRequest{})

@@ -49,7 +49,9 @@ type Server struct {
 
 	reloadables []*reloadable
 
-	metrics     *metrics.Metrics // nil if no HTTP port is open
+	metrics     *metrics.Metrics   // nil if no HTTP port is open
+	groups      *lease.Groups      // nil without MetricsGroups
+	groupScans  singleflight.Group // merges concurrent calls of groupStatus
 	http        httpPort
 	httpErr     error                        // why the optional HTTP port could not be opened
 	metricsPort httpPort                     // serves only metrics and health checks
@@ -99,6 +101,7 @@ func prepare(cfg Config) (*Server, []error) {
 		return nil, errs
 	}
 	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), budget: newFileBudget(cfg.HTTPAddress != "", cfg.MaxConnections)}
+	s.groups = lease.NewGroups(cfg.MetricsGroups)
 	var errs []error
 	if available := s.budget.connections; cfg.MaxConnections > available {
 		errs = append(errs, fmt.Errorf("the open file limit allows only %d client connections, but %d were requested; raise the limit (ulimit -n) or lower --max-connections", available, cfg.MaxConnections))
@@ -129,6 +132,7 @@ func (s *Server) openLog() error {
 		// The counters are not persisted. Seeding them from the clock keeps them increasing
 		// across restarts.
 		s.store = lease.NewStore(uint64(max(s.cfg.Clock.Now().UnixMicro(), 0)))
+		s.store.SetGroups(s.groups)
 		s.log = lease.NewMemoryLog(s.store)
 		return nil
 	}
@@ -136,6 +140,7 @@ func (s *Server) openLog() error {
 		return err
 	}
 	s.store = lease.NewStore(0)
+	s.store.SetGroups(s.groups)
 	s.subscribeHistory()
 	synced := s.syncs.add
 	if s.metrics != nil {

@@ -137,6 +137,9 @@ data-dir: /var/lib/distlock
 # serve only metrics and health on ADDR
 #metrics-address: <ADDR>
 
+# export metrics for each lock name PREFIX,...
+#metrics-groups: [<item>, ...]
+
 # serve Go profiles over HTTP
 #pprof: false
 

@@ -120,6 +120,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&f.httpAddress, "http-address", "localhost:50080", "serve HTTP on `ADDR`; none disables it")
 	flags.StringSliceVar(&f.HTTPHost, "http-host", nil, "additional host `NAME` that HTTP clients may use")
 	flags.StringVar(&f.MetricsAddress, "metrics-address", "", "serve only metrics and health on `ADDR`")
+	flags.StringSliceVar(&f.MetricsGroups, "metrics-groups", nil, "export metrics for each lock name `PREFIX`,...")
 	flags.BoolVar(&f.Pprof, "pprof", false, "serve Go profiles over HTTP")
 	flags.StringVar(&f.logFormat, "log-format", "console", "log format: console or json")
 	flags.StringVar(&f.logLevel, "log-level", "info", "log level: debug, info, warn or error")

@@ -44,7 +44,7 @@ workloadIdentity:
   issuer: https://kubernetes.default.svc.cluster.local
   audience: distlock
 
-# More server flags, without their dashes, such as {max-ttl: 1h, log-format: json}.
+# More server flags, without their dashes, such as {max-ttl: 1h, metrics-groups: [nightly, reports/]}.
 settings: {}
 
 # Each member's volume. Kubernetes does not let you change these after the installation.

@@ -53,7 +53,8 @@ func TestFlagsAreDocumented(t *testing.T) {
 
 // TestMetricsAreDocumented checks that docs/monitoring.md lists every metric.
 func TestMetricsAreDocumented(t *testing.T) {
-	code, text := read(t, "internal", "metrics", "metrics.go"), read(t, "docs", "monitoring.md")
+	code := read(t, "internal", "metrics", "metrics.go") + read(t, "internal", "metrics", "groups.go")
+	text := read(t, "docs", "monitoring.md")
 	names := regexp.MustCompile(`(?:counter|histogram|desc)\("(\w+)", "|Name: "distlock_(\w+)"`).FindAllStringSubmatch(code, -1)
 	for _, m := range names {
 		if name := "`distlock_" + m[1] + m[2]; !strings.Contains(text, name) {

@@ -1,0 +1,99 @@
+package metrics
+
+import (
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+// OtherGroup is the group label of the locks that match no prefix.
+const OtherGroup = "other"
+
+// Group is the current state of a group of locks.
+type Group struct {
+	Holds, Waiters         int
+	OldestHold, OldestWait time.Duration
+	LastRelease            int64 // nanoseconds since 1970; 0 if none is known
+}
+
+// groupBuckets span from a short critical section to a job that takes a day.
+var groupBuckets = []float64{0.001, 0.01, 0.1, 1, 10, 60, 300, 900, 1800, 3600, 2 * 3600, 6 * 3600, 24 * 3600}
+
+// groupMetrics exports the metrics per group of locks. Its slices are indexed by group.
+type groupMetrics struct {
+	labels       []string
+	status       func() []Group
+	waits, holds []prometheus.Observer
+	lost         *prometheus.CounterVec
+}
+
+// newGroupMetrics registers every series of every group, because Prometheus cannot see an increase
+// in a series that was absent.
+func newGroupMetrics(registry *prometheus.Registry, cfg Config) *groupMetrics {
+	auto := promauto.With(registry)
+	histogram := func(name, help string) *prometheus.HistogramVec {
+		return auto.NewHistogramVec(prometheus.HistogramOpts{Name: "distlock_" + name, Help: help, Buckets: groupBuckets}, []string{"group"})
+	}
+	waits := histogram("group_wait_seconds", "Time that granted acquisitions spent waiting, for those that had to wait, by group.")
+	holds := histogram("group_hold_seconds", "Duration of holds that were released or lost, by group.")
+	lost := prometheus.CounterOpts{Name: "distlock_group_lost_total", Help: "Holds that ended without being released, by group and cause."}
+	g := &groupMetrics{
+		labels: slices.Concat(cfg.Groups, []string{OtherGroup}), status: cfg.GroupStatus,
+		lost: auto.NewCounterVec(lost, []string{"group", "cause"}),
+	}
+	for _, label := range g.labels {
+		g.waits = append(g.waits, waits.WithLabelValues(label))
+		g.holds = append(g.holds, holds.WithLabelValues(label))
+		for _, cause := range cfg.Causes {
+			g.lost.WithLabelValues(label, cause)
+		}
+	}
+	registry.MustRegister(g)
+	return g
+}
+
+var (
+	groupHolds       = desc("group_holds", "Acquisitions that currently hold locks of a group.", "group")
+	groupWaiters     = desc("group_waiters", "Acquisitions waiting for locks of a group.", "group")
+	groupOldestHold  = desc("group_oldest_hold_seconds", "Age of a group's oldest hold; 0 if there is none.", "group")
+	groupOldestWait  = desc("group_oldest_waiter_seconds", "How long a group's oldest waiter has been waiting; 0 if there is none.", "group")
+	groupLastRelease = desc("group_last_release_timestamp_seconds", "Time of a group's last clean release; 0 if none is known.", "group")
+)
+
+// Describe implements prometheus.Collector.
+func (*groupMetrics) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (g *groupMetrics) Collect(out chan<- prometheus.Metric) {
+	for i, s := range g.status() {
+		gauge := func(d *prometheus.Desc, value float64) {
+			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, g.labels[i])
+		}
+		gauge(groupHolds, float64(s.Holds))
+		gauge(groupWaiters, float64(s.Waiters))
+		gauge(groupOldestHold, s.OldestHold.Seconds())
+		gauge(groupOldestWait, s.OldestWait.Seconds())
+		gauge(groupLastRelease, time.Duration(s.LastRelease).Seconds())
+	}
+}
+
+// GroupWaited records how long a grant in a group had to wait.
+func (m *Metrics) GroupWaited(group int, waited time.Duration) {
+	m.groups.waits[group].Observe(waited.Seconds())
+}
+
+// GroupHeld records the duration of a hold in a group, however it ended.
+func (m *Metrics) GroupHeld(group int, held time.Duration) {
+	m.groups.holds[group].Observe(held.Seconds())
+}
+
+// GroupLost records a hold in a group that ended without being released.
+func (m *Metrics) GroupLost(group int, cause string) {
+	m.groups.lost.WithLabelValues(m.groups.labels[group], cause).Inc()
+}
