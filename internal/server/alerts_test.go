@@ -83,7 +83,7 @@ func (f fault) group(name string, used *regexp.Regexp) map[string]any {
 		if f.repeats {
 			first, step = before[series], value-before[series]
 		}
-		if strings.HasSuffix(metric, "_timestamp_seconds") { // promtool's time begins at 0
+		if strings.HasSuffix(metric, "_timestamp_seconds") && value != 0 { // promtool's time begins at 0, but a value of 0 means unknown
 			first += float64(minutes*60) - float64(f.after.at.Unix()) - f.later.Seconds()
 		}
 		labels := strings.TrimSuffix(strings.TrimPrefix(series[len(metric):], "{"), "}")
@@ -252,6 +252,25 @@ func TestEveryAlertFires(t *testing.T) {
 			f.after = scrapeUntil(r, "distlock_oldest_waiter_seconds 7200")
 			cancel()
 			<-waiting
+		})
+		inject("JobNotRun", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("nightly"))
+			release(r, r.Acquire("nightly", time.Minute))
+			r.Clock.Advance(27 * time.Hour)
+			f.after = scrapeNow(r)
+		})
+		inject("JobRunsLong", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("nightly"))
+			r.Acquire("nightly", 24*time.Hour)
+			r.Clock.Advance(3 * time.Hour)
+			f.after = scrapeNow(r)
+		})
+		inject("GroupLosesLocks", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("nightly"))
+			f.before, f.repeats = scrapeNow(r), true
+			r.Acquire("nightly", time.Minute)
+			r.Clock.Advance(2 * time.Minute)
+			f.after = scrapeUntil(r, `distlock_group_lost_total\{cause="expired",group="nightly"\} 1`)
 		})
 		inject("ClientsCut", func(t *testing.T, f *fault) {
 			r := startLeader(t)

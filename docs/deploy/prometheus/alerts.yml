@@ -135,7 +135,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A client has been waiting for a lock in {{ $labels.job }} for {{ $value | humanizeDuration }}
-          description: The holder may be hung while its client keeps renewing the lease. Standby programs wait for a long time by design; if you run any, raise the threshold.
+          description: The holder may be hung while its client keeps renewing the lease. Standby programs wait for a long time by design; if you run any, list them in --metrics-groups and alert on distlock_group_oldest_waiter_seconds for the other groups.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockoldestwaiter
 
       - alert: DistlockClientsCut
@@ -179,3 +179,48 @@ groups:
           summary: The audit log of {{ $labels.instance }} is missing events
           description: '{{ $value | humanize }} events could not be written in the last 15 minutes.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockauditfails
+
+  # These rules cover every prefix in --metrics-groups, and assume a daily job that takes under two hours.
+  # For other groups, such as an election or a weekly job, narrow the selectors or copy a rule.
+  - name: distlock-groups
+    rules:
+      # The two-day windows bridge restarts of in-memory servers and restores. Keep them longer than the threshold.
+      # A group with no known release counts from its first scrape. The last clause drops groups that were removed.
+      - alert: DistlockJobNotRun
+        expr: |
+          time() - (
+            max by (job, group) (max_over_time(distlock_group_last_release_timestamp_seconds{group!="other"}[2d])) != 0
+            or
+            min by (job, group) (min_over_time(timestamp(distlock_group_last_release_timestamp_seconds{group!="other"})[2d:5m]))
+          ) > 26 * 3600
+          and on (job, group) present_over_time(distlock_group_last_release_timestamp_seconds[1h])
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} has not run for at least {{ $value | humanizeDuration }}'
+          description: No lock of this group has been released cleanly in that time. The job has not started, is still running, or lost its lock.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobnotrun
+
+      # Only the leader counts, because a disconnected member does not see the hold end. The window bridges an election.
+      - alert: DistlockJobRunsLong
+        expr: |
+          max by (job, group) (max_over_time(
+            (distlock_group_oldest_hold_seconds{group!="other"} and on (job, instance) distlock_leader == 1)[3m:30s]
+          )) > 2 * 3600
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} has been running for {{ $value | humanizeDuration }}'
+          description: The job may be hung while its client keeps renewing the lease.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobrunslong
+
+      # The threshold means three losses. It is not 2, because increase() extrapolates.
+      - alert: DistlockGroupLosesLocks
+        expr: |
+          sum by (job, group) (increase(distlock_group_lost_total{group!="other"}[6h])) > 2.5
+          and
+          sum by (job, group) (increase(distlock_group_lost_total[6h])) > 0.05 * sum by (job, group) (increase(distlock_group_hold_seconds_count[6h]))
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} keeps losing its locks'
+          description: '{{ $value | printf "%.0f" }} holds ended without a release in six hours, which is more than 5% of the holds that ended.'
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockgrouploseslocks

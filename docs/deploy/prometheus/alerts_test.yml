@@ -1,4 +1,4 @@
-# promtool test rules alerts_test.yml alerts_days_test.yml
+# promtool test rules *_test.yml
 #
 # These tests mainly check when alerts must stay silent, and the text of one alert.
 # TestEveryAlertFires uses metrics from real servers to check that each alert fires.
