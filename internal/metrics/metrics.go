@@ -143,10 +143,10 @@ func New(cfg Config) *Metrics {
 		rejections:  counter("refused_total", "Requests rejected, by reason.", "reason"),
 		jwts:        counter("jwt_rejections_total", "JWTs rejected, by issuer (empty if unknown) and failed check.", "issuer", "check"),
 		connections: counter("connections_total", "Client connections established, by TLS or plaintext.", "by"),
-		expiry:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate that this node presents to clients or to members."}, []string{"to"}),
+		expiry:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate that this member presents to clients or to members."}, []string{"to"}),
 		reloads:     counter("reloads_total", "File reloads, by kind of file and outcome.", "what", "outcome"),
 		reloaded:    auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_reload_successful", Help: "1 if the last reload succeeded; 0 if it failed and the server is still using the previous files."}, []string{"what"}),
-		backup:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_backup_timestamp_seconds", Help: "Time at which this node last sent a complete backup; absent if it has sent none since startup."}, nil),
+		backup:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_backup_timestamp_seconds", Help: "Time at which this member last sent a complete backup; absent if it has sent none since startup."}, nil),
 	}
 	for _, cause := range cfg.Causes {
 		m.lost.WithLabelValues("lease", cause)
@@ -186,7 +186,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, value)
 	}
 	s := status()
-	gauge(desc("leader", "1 if this node is the leader."), boolToFloat(s.Leader))
+	gauge(desc("leader", "1 if this member is the leader."), boolToFloat(s.Leader))
 	gauge(desc("term", "Current leadership term; increases with each election."), float64(s.Term))
 	gauge(desc("revision", "Revision of the store."), float64(s.Revision))
 	gauge(desc("last_token", "Highest fencing token granted."), float64(s.LastToken))
@@ -197,7 +197,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(desc("oldest_waiter_seconds", "How long the oldest waiter has been waiting on this leader."), s.OldestWait.Seconds())
 	gauge(desc("watches", "Open watches."), float64(s.Watches))
 	gauge(desc("watches_behind", "Open watches that have not caught up."), float64(s.Behind))
-	gauge(desc("differing_members", "Members whose state differs from that of most voters, as seen by this node."), float64(s.Differing))
+	gauge(desc("differing_members", "Members whose state differs from that of most voters, as seen by this member."), float64(s.Differing))
 	gauge(desc("pending_commands", "Commands waiting for the next batch."), float64(s.Pending))
 	gauge(desc("write_under_way_seconds", "How long the disk write in progress has taken; 0 if there is none."), s.Writing.Seconds())
 	count(desc("failed_snapshots_total", "Snapshots that could not be written."), float64(s.FailedSnapshots))
@@ -207,7 +207,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(desc("member_lag_entries", "Log entries that a member is missing, as seen by the leader.", "member"), float64(m.Lag), m.ID)
 	}
 	for _, i := range s.Issuers {
-		gauge(desc("issuer_keys", "Signing keys that this node has for a JWT issuer.", "issuer"), float64(i.Keys), i.Name)
+		gauge(desc("issuer_keys", "Signing keys that this member has for a JWT issuer.", "issuer"), float64(i.Keys), i.Name)
 		gauge(desc("issuer_up", "1 if the last attempt to get a JWT issuer's keys succeeded.", "issuer"), boolToFloat(i.Up), i.Name)
 	}
 	for _, l := range s.Limits {

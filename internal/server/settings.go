@@ -1,9 +1,12 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
+	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/distlock/distlock/internal/auth"
@@ -45,6 +48,7 @@ func (s *Server) sharedSettings() map[string]lease.Setting {
 		"max-leases":       {Value: strconv.Itoa(b.MaxLeases)},
 		"max-locks":        {Value: strconv.Itoa(b.MaxLocks)},
 		"max-waiters":      {Value: strconv.Itoa(b.MaxWaiters)},
+		"metrics-groups":   {Value: cmp.Or(strings.Join(slices.Sorted(slices.Values(s.cfg.MetricsGroups)), ","), "none")},
 		"election-timeout": {Value: s.cfg.ElectionTimeout.String()},
 	}
 }
