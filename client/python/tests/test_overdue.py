@@ -11,7 +11,7 @@ from test_client import renew_once
 from test_levels import Stub
 
 import distlock
-from distlock import acquisition, attempts, cleanup, core, holds, leases, release, renewer, thread
+from distlock import acquisition, attempts, callbacks, cleanup, core, holds, leases, release, renewer, thread
 from distlock.clock import now
 from distlock.proto import v1_pb2 as pb
 
@@ -77,6 +77,7 @@ class Scene(Stub):
     def renew(self, lock: distlock.Hold, at: float) -> None:
         self.time = at
         thread.run(renew_once(lock))
+        callbacks.flush_callbacks(60)
 
     def wake(self, lock: distlock.Hold, at: float) -> None:
         """Advances the clock and fires the lock's timer."""
@@ -86,6 +87,7 @@ class Scene(Stub):
 
         self.time = at
         thread.run(fire())
+        callbacks.flush_callbacks(60)
 
 
 @pytest.fixture

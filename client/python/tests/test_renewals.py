@@ -13,7 +13,7 @@ from typing import Any, Awaitable, Callable, Dict, List, Optional, Tuple
 import pytest
 
 import distlock
-from distlock import clock, thread
+from distlock import callbacks, clock, thread
 from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
 from distlock.servers import Sent
@@ -134,12 +134,13 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Any:
     async def nothing(*_: Any) -> None:
         pass
 
-    world = World()
+    world, add = World(), callbacks.Runner.add
     loop = asyncio.SelectorEventLoop(world.clock)
     errors: List[Any] = []
     loop.set_exception_handler(lambda _, context: errors.append(context))
     monkeypatch.setattr(loop, "time", lambda: world.clock.time)
     monkeypatch.setattr(thread, "_loop", loop)
+    monkeypatch.setattr(callbacks.Runner, "add", lambda runner, function: (add(runner, function), runner.flush(60)))  # in no virtual time
     monkeypatch.setattr(clock, "time", types.SimpleNamespace(clock_gettime=lambda _: world.clock.time + world.clock.suspended))
     monkeypatch.setattr(world.client._core.servers, "send", world.send)
     monkeypatch.setattr(world.client._core.servers, "_ensure_level", nothing)

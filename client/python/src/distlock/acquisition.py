@@ -230,15 +230,10 @@ class Acquisition(Generic[HoldT]):
         on_lost, on_recall = self._wanted.on_lost, self._wanted.on_recall
         hold = HoldState(self._core, lease, self._wanted.request, grant)
         held = self._make(hold, grant)
-
-        def show(callback: Callable[[Hold], object]) -> None:
-            hold.seen = True
-            callback(held)
-
         if on_lost:
-            hold.on_lost = lambda: show(on_lost)
+            hold.on_lost = lambda: on_lost(held)
         if on_recall:
-            hold.on_recall = lambda: show(on_recall)
+            hold.on_recall = lambda: on_recall(held)
         return hold, held
 
     def claim(self) -> None:

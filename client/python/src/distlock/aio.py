@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, List, Optional, Tuple, Type, TypeVar
 
 from .acquisition import Acquisition
-from .blocks import Blocks
+from .blocks import Blocks, current_caller
 from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
@@ -15,7 +15,7 @@ from .leases import LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .proto import v1_pb2 as pb
-from .release import discard, give_back, release, revoke
+from .release import begin_work, discard, give_back, release, revoke
 from .thread import loop
 from .watch import observe, watch
 
@@ -149,6 +149,7 @@ class AsyncLockRequest:
 
     async def __aenter__(self) -> AsyncHeldLock:
         held = await self.acquire()
+        begin_work(state_of(held))
         block = _Block(held)
         if self._cancels:
             event_loop = asyncio.get_running_loop()
@@ -157,7 +158,7 @@ class AsyncLockRequest:
             held.check()  # it may have been lost before stop was set
         except DistlockError:
             block.exit()
-            _report_unused(held)
+            loop().call_soon_threadsafe(discard, state_of(held))
             raise
         self._blocks.begin(block)
         return held
@@ -248,6 +249,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         """See Client.elect. When the lock is lost or recalled, lead is canceled."""
         while True:
             lock = await self.lock(name, value=value, **options).acquire()
+            begin_work(state_of(lock))
             deposed, ended = await self._lead(lock, lead)
             if not deposed:
                 return ended.result()
@@ -256,14 +258,14 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
 
     async def _lead(self, lock: AsyncHeldLock, lead: Callable[[AsyncHeldLock], Awaitable[T]]) -> Tuple[bool, "asyncio.Future[T]"]:
         """Runs lead and releases the lock. Returns whether the leader was deposed, and lead's future."""
+        state = state_of(lock)
 
         async def call() -> T:
-            state_of(lock).seen = True
+            state.seen, state.worker = True, current_caller()
             return await lead(lock)  # inside the task, so that it captures every error, even if lead is not async
 
         event_loop, leading = asyncio.get_running_loop(), asyncio.ensure_future(call())
         cancelled: Optional[asyncio.CancelledError] = None
-        state = state_of(lock)
         state.stop, state.stop_on_recall = lambda: event_loop.call_soon_threadsafe(leading.cancel), True
         if lock.deposed:  # before stop was set
             leading.cancel()
@@ -281,8 +283,8 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         return deposed, leading
 
     async def close(self) -> None:
-        """Releases all of the client's locks and cancels its waits, within two seconds."""
-        await _run(self._core.close())
+        """See Client.close."""
+        await _run(self._core.close(current_caller()))
 
     async def __aenter__(self) -> "AsyncClient":
         return self

@@ -18,7 +18,7 @@ class Blocks(Generic[T]):
 
     def begin(self, taken: T) -> T:
         """Records the lock that the caller's block acquired."""
-        self._taken[id(taken)] = _caller(), taken
+        self._taken[id(taken)] = current_caller(), taken
         return taken
 
     def latest(self) -> T:
@@ -27,7 +27,7 @@ class Blocks(Generic[T]):
         If the caller has no block, this returns the most recent lock of any caller, because some
         frameworks exit a block in a different thread or task.
         """
-        caller, blocks = _caller(), list(self._taken.values())
+        caller, blocks = current_caller(), list(self._taken.values())
         own = [taken for by, taken in blocks if by == caller]
         return own[-1] if own else blocks[-1][1]
 
@@ -42,7 +42,7 @@ class Blocks(Generic[T]):
         return taken
 
 
-def _caller() -> object:
+def current_caller() -> object:
     """Returns the current task, or the current thread's ID."""
     try:
         return asyncio.current_task() or threading.get_ident()

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
 from .acquisition import Acquisition
-from .blocks import Blocks
+from .blocks import Blocks, current_caller
 from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
@@ -17,7 +17,7 @@ from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb
-from .release import give_back, give_back_later, release, release_fast, revoke
+from .release import begin_work, give_back, give_back_later, release, release_fast, revoke
 from .thread import loop, run
 from .watch import observe, watch
 
@@ -99,7 +99,11 @@ class LockRequest:
             raise
 
     def __enter__(self) -> HeldLock:
-        return self._acquire(self._blocks.begin)
+        return self._acquire(self._begin_block)
+
+    def _begin_block(self, held: HeldLock) -> HeldLock:
+        begin_work(state_of(held))
+        return self._blocks.begin(held)
 
     def __exit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
         held = None
@@ -150,8 +154,8 @@ class Client(BaseClient[LockRequest]):
     token_file  a file that contains the bearer token
     timeout     seconds allowed for calls that do not wait for a lock
     on_warning  called when half of a TTL has passed without a renewal (LateRenewal), and
-                before a lock reaches its maximum hold time (NearlyOverdue); it runs in the
-                background thread, and must not block or call the client
+                before a lock reaches its maximum hold time (NearlyOverdue); all callbacks run in one
+                thread, so a slow one delays later callbacks, but no renewal
     """
 
     def _new_request(self, wanted: Wanted) -> LockRequest:
@@ -250,6 +254,7 @@ class Client(BaseClient[LockRequest]):
         while True:
             lock = self.lock(name, value=value, **options).acquire()
             try:
+                begin_work(state_of(lock))
                 try:
                     result = lead(lock)
                 except Exception as e:
@@ -266,9 +271,13 @@ class Client(BaseClient[LockRequest]):
             options.pop("replace", None)
 
     def close(self) -> None:
-        """Releases all of the client's locks and cancels its waits, within two seconds."""
+        """Releases all of the client's locks and cancels its waits, within two seconds.
+
+        If another thread or task is in a with block or leads an election, its lock's check raises
+        ReleasedError, and close waits for it. If it takes longer, its lock is renewed until it ends.
+        """
         if self._core.pid == os.getpid() and not sys.is_finalizing():  # during finalization it is already closed
-            run(self._core.close())
+            run(self._core.close(current_caller()))
 
     def __enter__(self) -> "Client":
         return self

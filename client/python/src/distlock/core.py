@@ -17,17 +17,18 @@ import weakref
 from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Coroutine, Dict, List, Optional, Sequence, Set
 
 from . import validate
+from .callbacks import flush_callbacks
 from .cleanup import Cleanup
 from .clock import now
 from .errors import ClosedError, LostError, ReleasedError
-from .holds import Hold as Hold, Recall as Recall, Replace as Replace  # released programs and pickles use this path
+from .holds import Hold as Hold, HoldState, Recall as Recall, Replace as Replace  # released programs and pickles use this path
 from .leases import LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue
 from .proto import v1_pb2 as pb
 from .renewer import Renewer
 from .servers import FOREVER, TLS, Cluster, Servers, rng
 from .thread import loop, prepare_grpc, spawn, started
 
-CLOSE_TIMEOUT = 2.0  # seconds that close waits for a server
+CLOSE_TIMEOUT = 2.0  # seconds that close waits for running work and for a server
 MAX_ABANDON = 4096  # request IDs per message
 PAGE = 500  # locks or history entries per response
 
@@ -47,6 +48,7 @@ def _close_all() -> None:
 
     if started():
         concurrent.futures.wait([asyncio.run_coroutine_threadsafe(close(), loop())], CLOSE_TIMEOUT + 1)
+        flush_callbacks(1)
 
 
 class Core:
@@ -73,6 +75,8 @@ class Core:
         self._work: Set["asyncio.Task[Any]"] = set()  # background tasks
         self._probing = False
         self.closed = False
+        self._busy: Dict[LeaseState, Set[HoldState]] = {}  # after close, the holds whose work still runs
+        self._idle: Optional[asyncio.Event] = None  # set when there are none
         self._closing: Optional["asyncio.Task[None]"] = None
         self.pid = os.getpid()
         _open_clients.add(self)
@@ -182,20 +186,38 @@ class Core:
 
     # Closing.
 
-    async def close(self) -> None:
+    async def close(self, caller: object = None) -> None:
         """Releases all locks and cancels all waits within two seconds, even if the caller is
         interrupted. In a forked child it does nothing, because the locks are the parent's.
+
+        A lock under which another thread or task than caller works is renewed until end_work. There
+        is no caller at exit, which ends all work.
         """
         if self.pid != os.getpid():
             return
         if not self._closing:
+            self._idle = asyncio.Event()
             self._release_all()
-            self._closing = asyncio.get_running_loop().create_task(self._close())
-        await asyncio.shield(self._closing)
+            self._closing = asyncio.get_running_loop().create_task(self._close(self._idle))
+        for hold in [hold for holds in self._busy.values() for hold in holds if caller in (None, hold.worker)]:
+            self.end_work(hold)
+        await asyncio.wait({self._closing}, timeout=CLOSE_TIMEOUT if self._busy else None)
+
+    def end_work(self, hold: HoldState) -> None:
+        """Releases a lease that close has kept, once none of its holds has running work."""
+        busy = self._busy.get(hold.lease)
+        if not busy or not self._idle:
+            return
+        busy.discard(hold)
+        if not busy:
+            del self._busy[hold.lease]
+            self._release_leases([hold.lease])
+        if not self._busy:
+            self._idle.set()
 
     def _release_all(self) -> None:
-        """Marks the client closed and releases everything in the same step, so later releases can
-        rely on it.
+        """Marks the client closed and releases everything else in the same step, so later releases
+        can rely on it.
         """
         self.closed = True
         for task in list(self.acquiring):
@@ -204,7 +226,25 @@ class Core:
             discard = self.unclaimed.pop(acquisition, None)  # its caller may have claimed it meanwhile
             if discard:
                 discard()
-        leases = list(self.renewer.leases)
+        for lease in list(self.renewer.leases):
+            self._keep_if_busy(lease)
+        if self._busy:
+            self.servers.close()  # ends the watches, which the work may be waiting for
+        self._release_leases([lease for lease in self.renewer.leases if lease not in self._busy])
+
+    def _keep_if_busy(self, lease: LeaseState) -> None:
+        """Ends the holds of a lease that has running work, and releases only those without any."""
+        holds = list(lease.holds.values())
+        busy = {hold for hold in holds if hold.worker is not None}
+        if not busy:
+            return
+        self._busy[lease] = busy
+        for hold in holds:
+            self.renewer.disown(hold, ReleasedError("the client was closed"))
+            if hold not in busy and not hold.hidden:  # an acquisition abandons its hidden hold itself
+                self.cleanup.start(hold.release_request(), lease, now())
+
+    def _release_leases(self, leases: List[LeaseState]) -> None:
         for lease in leases:
             self.renewer.end(lease, ReleasedError("the client was closed"))
             if not lease.request_id:
@@ -213,7 +253,9 @@ class Core:
         for i in range(0, len(own), MAX_ABANDON):
             self.cleanup.start(pb.AbandonRequest(request_ids=own[i : i + MAX_ABANDON]), None, now())
 
-    async def _close(self) -> None:
+    async def _close(self, idle: asyncio.Event) -> None:
+        if self._busy:
+            await idle.wait()
         if self.acquiring:
             await asyncio.wait(self.acquiring)
         await self.cleanup.drain(CLOSE_TIMEOUT)

@@ -278,10 +278,14 @@ def _details(trailers: Any) -> Tuple[details_pb2.ErrorInfo, pb.Problem]:
     return info, problem
 
 
+def describe_failures(reasons: Dict[str, DistlockError]) -> str:
+    """Lists each endpoint and why it failed."""
+    return "; ".join(f"{endpoint}: {reason}" for endpoint, reason in reasons.items())
+
+
 def unavailable(reasons: Dict[str, DistlockError], permanent: bool, unsent: bool) -> UnavailableError:
     """Returns an error that lists each endpoint and why it failed."""
-    why = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in reasons.items())
-    error = UnavailableError(f"no {'connection is possible' if permanent else 'server responded in time'}: {why}", "UNAVAILABLE")
+    error = UnavailableError(f"no {'connection is possible' if permanent else 'server responded in time'}: {describe_failures(reasons)}", "UNAVAILABLE")
     error._unsent = unsent
     return error
 

@@ -56,7 +56,7 @@ class Hold:
         self._state = state
         self._floors = {lock.name: lock.floor for lock in grant.locks}
         self._slots = {lock.name: lock.slots for lock in grant.locks}
-        self.names: List[str] = state.names
+        self.names: List[str] = list(state.names)
         self.token: int = grant.token
         self.lease_id: int = grant.lease_id
         self.at_most: Optional[float] = seconds(grant.hold_at_most) or None  # the maximum hold time, which the policy may have set
@@ -151,6 +151,7 @@ class HoldState:
         self.token: int = grant.token
         self.hidden = False  # the acquisition has not returned it yet
         self.seen = False  # one of the caller's callbacks has received it
+        self.worker: object = None  # the thread or task that runs a with block or a leader under it
         self.releasing = False  # the fast path has ended the hold, but has no response
         self.sent_release: Optional[Sent] = None  # its request, unless that could not be sent
 

@@ -52,8 +52,8 @@ class LockSource(Generic[RequestT]):
         owner       shown to other clients; defaults to the host name and process ID
         metadata    shown to other clients
         value       one entry in the metadata (see Client.observe)
-        on_lost     called when the lock is lost; it runs in the background thread, and must
-                    not block or call the client
+        on_lost     called when the lock is lost; all callbacks run in one thread, so a slow one
+                    delays later callbacks, but no renewal
         on_recall   called in the same way when the lock is recalled, and again when the
                     recall changes (see Hold.recall)
         replace     asks the current holder to hand the lock over, so that it is never free

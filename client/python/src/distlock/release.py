@@ -8,14 +8,23 @@ import asyncio
 from typing import Any, Optional
 
 from . import validate
+from .blocks import current_caller
 from .clock import now
 from .core import CLOSE_TIMEOUT, Core
-from .errors import DistlockError, LeaseGoneError, LostError, NotHeldError, ReleasedError, is_definite
+from .errors import ClosedError, DistlockError, LeaseGoneError, LostError, NotHeldError, ReleasedError, is_definite
 from .holds import HoldState
 from .leases import LeaseState, lost
 from .proto import v1_pb2 as pb
 from .servers import MAX_ATTEMPT
 from .thread import call_fast, loop, run
+
+
+def begin_work(hold: HoldState) -> None:
+    """Makes close keep a lock until the calling thread or task releases it. Raises ClosedError if it is too late."""
+    hold.worker = current_caller()  # before the check, because close sets closed before it reads worker
+    if hold.core.closed:
+        loop().call_soon_threadsafe(discard, hold)
+        raise ClosedError("the client is closed")
 
 
 def release_fast(hold: HoldState, timeout: Optional[float]) -> None:
@@ -56,6 +65,7 @@ async def release(hold: HoldState, timeout: Optional[float] = None, to_lease_id:
     """
     core = hold.core
     hold.own()
+    core.end_work(hold)
     core.cleanup.delay_close()
     deadline = now() + _seconds(core, timeout)
     request = hold.release_request(to_lease_id)
@@ -108,6 +118,7 @@ def discard(hold: HoldState) -> None:
     hold.hidden = True  # no callback may run from here on
     core.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
     core.cleanup.abandon_unused(hold.request, hold.lease)
+    core.end_work(hold)
 
 
 async def revoke(core: Core, lease: LeaseState) -> None:

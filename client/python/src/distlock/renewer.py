@@ -10,10 +10,11 @@ a lease's holds, except to end them, to warn about them or to look for unlisted 
 """
 
 import asyncio
-import logging
+import contextlib
 from typing import TYPE_CHECKING, Any, Callable, Optional, Set
 
 from .backoff import renewal_pause
+from .callbacks import notify
 from .clock import now
 from .errors import DistlockError, LostError, TransientError, UnavailableError, cause_name
 from .holds import HoldState
@@ -120,9 +121,9 @@ class Renewer:
             return
         reported, hold.reported_recall = hold.reported_recall, hold.recall_revision
         if reported != hold.recall_revision:
-            notify(hold.on_recall)
+            show(hold, hold.on_recall)
             if not reported and hold.stop_on_recall:
-                notify(hold.stop)
+                stop_work(hold)
         lease.set_alarm(hold, min(hold.deadline, limit.warn_at if limit else FOREVER))
         self._wake_at(lease, hold.alarm)
 
@@ -226,6 +227,11 @@ class Renewer:
             self.end(lease, error)
         self._remove(hold)
 
+    def disown(self, hold: HoldState, error: DistlockError) -> None:
+        """Ends a hold for its caller, but keeps renewing its lease."""
+        hold.settle(now(), error)
+        self._remove(hold)
+
     def _give_up(self, hold: HoldState) -> None:
         """Ends a hold whose deadline has passed, and frees what the server may still hold."""
         lease = hold.lease
@@ -258,9 +264,9 @@ class Renewer:
         if not hold.lease.remove(hold) or hold.hidden:
             return
         if isinstance(hold.ended, LostError):
-            notify(hold.on_lost)
+            show(hold, hold.on_lost)
         if isinstance(hold.ended, LostError) or self._core.closed:
-            notify(hold.stop)
+            stop_work(hold)
 
 
 def renewal_due(lease: LeaseState) -> float:
@@ -286,12 +292,15 @@ def loss_error(hold: HoldState, loss: Any) -> LostError:
     return LostError(f'lock "{hold.name}"', cause_name(loss.cause), loss.by, loss.reason)
 
 
-def notify(callback: Optional[Callable[..., object]], *args: Any) -> None:
-    """Runs a user callback and logs any exception, even SystemExit, which would stop the background
-    thread.
-    """
-    try:
-        if callback:
-            callback(*args)
-    except BaseException:
-        logging.getLogger("distlock").exception("a callback failed")
+def show(hold: HoldState, callback: Optional[Callable[[], object]]) -> None:
+    """Queues one of a hold's callbacks, if it is set."""
+    if callback:
+        hold.seen = True
+        notify(callback)
+
+
+def stop_work(hold: HoldState) -> None:
+    """Cancels the asyncio task that works under a hold, if there is one."""
+    if hold.stop:
+        with contextlib.suppress(RuntimeError):  # its event loop is closed
+            hold.stop()

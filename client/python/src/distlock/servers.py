@@ -14,6 +14,7 @@ import grpc
 
 from . import validate
 from .backoff import Backoff, DialLimit, jitter
+from .callbacks import log_warning
 from .clock import now
 from .errors import (
     NO_RESPONSE,
@@ -24,6 +25,7 @@ from .errors import (
     LevelTooLowError,
     TransientError,
     UnavailableError,
+    describe_failures,
     from_rpc_error,
     is_failed_dial,
     may_have_executed,
@@ -40,6 +42,7 @@ MAX_ENDPOINTS = 32  # including discovered leaders
 SEEK_PAUSE = 1.0  # seconds after a failed attempt to reach the leader, during which redirects to it are ignored
 SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the client has switched away from it
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
+SILENCE_WARNING = 3.0  # seconds without any response, after which a wait for a lock logs a warning
 FOREVER = float("inf")
 
 # Not the global generator: a program that seeds it would reuse other clients' request IDs.
@@ -190,6 +193,8 @@ class Servers:
         self._level: Optional[int] = None  # the connected server's level; None until it is known
         self._level_task: Optional["asyncio.Task[None]"] = None  # the pending request for that level
         self._seeking: Optional[Tuple[str, "asyncio.Task[None]"]] = None  # a leader's address, and the task that tries it
+        self._heard = -FOREVER  # when any server last responded
+        self._warned = False  # about the silence since then
         self._shut_down = False
         self.cluster = Cluster()  # the cluster that responded last
         self.replaced: Callable[[], None] = lambda: None  # called when a different cluster responds
@@ -411,8 +416,15 @@ class Servers:
                 disconnect(channel)
 
     def _record_response(self, channel: Optional[grpc.Channel]) -> None:
+        self._heard, self._warned = now(), False
         if channel is self._channel:
             self._last_response = now()
+
+    def _warn_if_silent(self, began: float, reasons: Dict[str, DistlockError]) -> None:
+        """Logs why a wait for a lock, which may have no timeout, reaches no server."""
+        if not self._warned and now() - max(began, self._heard) >= SILENCE_WARNING:
+            self._warned = True
+            log_warning("distlock: waiting for a server: %s", describe_failures(reasons))
 
     def _responded_recently(self) -> bool:
         return now() - self._last_response < MAX_ATTEMPT / 2
@@ -532,7 +544,7 @@ class Servers:
         backoff = backoff or Backoff()
         reasons: Dict[str, DistlockError] = {}  # why each endpoint failed
         too_low_since = 0.0  # when the level was first reported as too low
-        cluster = cluster or self.cluster
+        cluster, began = cluster or self.cluster, now()
         while True:
             channel, endpoint = sent.channel if sent else self._channel, self._endpoints[self._current]
             started = now()
@@ -566,6 +578,8 @@ class Servers:
                         raise LevelTooLowError(str(e), e.reason) from None
                 if permanent or now() >= deadline:
                     raise unavailable(reasons, permanent, not known) from None
+                if attempt_timeout == FOREVER:
+                    self._warn_if_silent(began, reasons)
                 if not busy:
                     self.failed(channel, e)
                 stayed = self._endpoints[self._current] == endpoint

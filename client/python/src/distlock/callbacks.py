@@ -1,0 +1,72 @@
+"""Runs the user's callbacks and log handlers outside the background thread, where they would delay
+every renewal and deadline in the process.
+"""
+
+import logging
+import os
+import queue
+import threading
+from typing import Any, Callable, Optional
+
+
+class Runner:
+    """Calls functions in order, in a thread that starts on first use. Only the background thread adds them."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._pid = 0  # of the process that has the thread
+        self._queue: "queue.SimpleQueue[Callable[[], object]]"
+
+    def add(self, function: Callable[[], object]) -> None:
+        """Queues a function."""
+        if self._pid != os.getpid():
+            self._queue = queue.SimpleQueue()
+            try:
+                threading.Thread(target=self._run, name=self._name, daemon=True).start()
+            except RuntimeError:  # the program is exiting, or has too many threads
+                _call(function)
+                return
+            self._pid = os.getpid()
+        self._queue.put(function)
+
+    def flush(self, timeout: float) -> None:
+        """Waits for the functions that are already queued. Any other thread may call it."""
+        if self._pid == os.getpid():
+            done = threading.Event()
+            self._queue.put(done.set)
+            done.wait(timeout)
+
+    def _run(self) -> None:
+        while True:
+            _call(self._queue.get())
+
+
+_callbacks = Runner("distlock-callbacks")
+_logs = Runner("distlock-logs")  # separate, so that a blocked log handler cannot delay on_lost
+
+
+def _call(function: Callable[[], object]) -> None:
+    """Logs any exception, even SystemExit, which would end the thread."""
+    try:
+        function()
+    except BaseException:
+        try:
+            logging.getLogger("distlock").exception("a callback failed")
+        except BaseException:
+            pass  # the log handler has failed too
+
+
+def notify(callback: Optional[Callable[..., object]], *args: Any) -> None:
+    """Queues a user callback, if there is one."""
+    if callback:
+        _callbacks.add(lambda: callback(*args))
+
+
+def log_warning(message: str, *args: object) -> None:
+    """Queues a warning for the logger named distlock."""
+    _logs.add(lambda: logging.getLogger("distlock").warning(message, *args))
+
+
+def flush_callbacks(timeout: float) -> None:
+    """Waits up to timeout seconds for the callbacks that are already queued."""
+    _callbacks.flush(timeout)
