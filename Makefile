@@ -342,7 +342,7 @@ explored: ## fail unless the explorations have passed for this tree
 	$(GO) run ./internal/test/cmd/explorer -check
 
 .PHONY: believe
-believe: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio and Node.js 20 with npm)
+believe: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio, Node.js 20 with npm, and JDK 17 with Maven)
 	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^believe'
 
 .PHONY: hostile

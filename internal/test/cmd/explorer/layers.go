@@ -25,6 +25,10 @@ func delayedResponses(language, build, flags string) layer {
 	return l
 }
 
+// buildJava compiles the Java client with its program, and sets $classes to their class path.
+const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath && " +
+	"classes=../java/core/target/classes:../java/core/target/test-classes:$(cat client/java/core/target/classpath) && "
+
 // layers lists every exploration.
 var layers = append([]layer{
 	// In virtual time: seeds replay exactly.
@@ -50,6 +54,8 @@ var layers = append([]layer{
 	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
 	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
 		"-http -program 'node ../typescript/build/program.mjs'"),
+	delayedResponses("java", buildJava,
+		`-http -program "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -cp $classes io.github.distlock.ConformanceProgram"`),
 	test("crashes", 12, time.Minute, "internal/test/suite/faults", "TestCrashes|TestLeaderCrashesBeforeWrite"),
 	test("mistakes", 10, time.Minute, "internal/test/suite/faults", "TestMistakes"),
 	test("history", 6, time.Minute, "internal/test/suite/faults", "TestHistoryMatchesOracle"),
