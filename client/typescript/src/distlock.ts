@@ -187,7 +187,10 @@ export class Distlock implements AsyncDisposable {
     }
   }
 
-  /** Releases all locks and leases and cancels all calls. It waits up to two seconds for a server. */
+  /**
+   * Releases all locks and leases and cancels all calls. It waits up to two seconds for a server, and for the
+   * functions of `using` and `elect`, whose signals it aborts. The lock of one that takes longer is renewed until it ends.
+   */
   async close(): Promise<void> {
     this.#closed = true;
     await this.#thread?.close();

@@ -20,10 +20,11 @@ export interface Warning {
    * - "late-renewal": half of the TTL has passed without a renewal.
    * - "leader-failed": the function of `elect` threw an unrelated error after its term had ended.
    * - "nearly-overdue": a lock is close to its maximum hold time.
+   * - "no-server": an acquisition is waiting, and no server has responded for a few seconds.
    * - "other-cluster": a different cluster responded, so all locks are lost.
    * - "worker-failed": the renewal thread died, so all locks are lost.
    */
-  kind: "ignored-variable" | "late-renewal" | "leader-failed" | "nearly-overdue" | "other-cluster" | "worker-failed";
+  kind: "ignored-variable" | "late-renewal" | "leader-failed" | "nearly-overdue" | "no-server" | "other-cluster" | "worker-failed";
   message: string;
   /** The locks that are still held but at risk. */
   names: string[];

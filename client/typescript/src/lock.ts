@@ -115,7 +115,7 @@ export class Lock implements PassHolder, AsyncDisposable {
     let result: T;
     try {
       this.check();
-      result = await this.#tenure.thread.keepAlive(work(signal, this));
+      result = await this.#tenure.thread.work(this.#tenure.handle.id, () => work(signal, this));
     } catch (error) {
       const loss = await this.#finish();
       if (loss && !causedBy(error, this.signal) && !this.isLoss(error)) loss.suppressed = error;

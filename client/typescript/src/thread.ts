@@ -18,14 +18,18 @@ export interface Subscriber {
 
 type Reply = Extract<Message, { type: "reply" }>;
 
-/** The caller's side of a worker thread. The worker keeps the process alive only while a call is pending. */
+/** The caller's side of a worker thread. The worker keeps the process alive only while a call or work is pending. */
 export class Thread {
   static readonly #running = new Set<Thread>();
 
   /** Releases all locks. The event loop has ended at this point, but the workers still run. */
   static readonly #onExit = (): void => {
     const threads = [...Thread.#running];
-    for (const thread of threads) void thread.close();
+    for (const thread of threads) {
+      if (!thread.stopped) thread.#stop(closed());
+      thread.#kept.clear(); // no work runs after this
+      void thread.#releaseAllButKept();
+    }
     const deadline = now() + EXIT_TIMEOUT;
     for (const thread of threads) Atomics.wait(thread.#done, 0, 0, deadline - now());
   };
@@ -41,6 +45,9 @@ export class Thread {
   readonly #pending = new Map<number, (reply: Reply) => void>();
   /** Messages that flush has taken from the port but not yet dispatched, by their ID. */
   readonly #backlog = new Map<number, Message[]>();
+  /** The handle IDs of the locks under which a function runs, and of those that close has kept for that reason. */
+  readonly #working = new Set<number>();
+  readonly #kept = new Set<number>();
   #lastId = 0;
   #references = 0;
   #closing?: Promise<void>;
@@ -101,11 +108,26 @@ export class Thread {
 
   /** Keeps the process alive until a promise settles. */
   async keepAlive<T>(promise: T | PromiseLike<T>): Promise<T> {
-    if (this.#references++ === 0) this.#worker.ref();
+    this.#references++;
+    this.#updateReference();
     try {
       return await promise;
     } finally {
-      if (--this.#references === 0) this.#worker.unref();
+      this.#references--;
+      this.#updateReference();
+    }
+  }
+
+  /** Runs a function under the lock with a handle ID, which close does not release before the function has ended. */
+  async work<T>(id: number, run: () => T | PromiseLike<T>): Promise<T> {
+    this.#working.add(id);
+    this.#updateReference();
+    try {
+      return await run();
+    } finally {
+      this.#working.delete(id);
+      this.#updateReference();
+      if (this.#kept.delete(id)) await this.#releaseAllButKept();
     }
   }
 
@@ -120,21 +142,31 @@ export class Thread {
     this.#dispatchBacklog(id);
   }
 
-  /** Ends all locks and leases, then releases them, and ends the worker. An abort listener may call it again. */
+  /** Ends all locks and leases, then releases them and ends the worker as soon as their work allows. An abort listener may call it again. */
   close(): Promise<void> {
     if (this.stopped && !(this.stopped instanceof ClosedError)) return Promise.resolve();
+    for (const id of this.#working) if (this.subscribers.has(id)) this.#kept.add(id);
     this.#stop(closed());
-    if (!this.#closing) {
-      const finished = this.call("close", null).catch(() => undefined);
-      this.#closing = this.keepAlive(finished.then(async () => void (await this.#worker.terminate())));
-    }
-    return this.#closing;
+    return (this.#closing ??= this.#releaseAllButKept(this.#kept.size > 0));
   }
 
   /** Closes the thread of a client that is unreachable, once its locks, leases and calls have ended. */
   async closeWhenIdle(): Promise<void> {
-    while (this.subscribers.size > 0 || this.#references > 0) await sleep(IDLE_CHECK_INTERVAL, undefined, { ref: false });
+    while (this.subscribers.size > 0 || this.#references > 0 || this.#working.size > 0) await sleep(IDLE_CHECK_INTERVAL, undefined, { ref: false });
     await this.close();
+  }
+
+  /** Ends the worker too if no lock is kept. With `linger`, it waits up to two seconds for a later call to do that. */
+  async #releaseAllButKept(linger = false): Promise<void> {
+    const keep = [...this.#kept];
+    await this.call("close", { keep, linger }).catch(() => undefined);
+    if (keep.length === 0) await this.keepAlive(this.#worker.terminate());
+  }
+
+  #updateReference(): void {
+    const hasWork = this.#working.size > 0 && !this.stopped;
+    if (this.#references > 0 || hasWork) this.#worker.ref();
+    else this.#worker.unref();
   }
 
   #post(request: Request): void {
@@ -161,6 +193,7 @@ export class Thread {
 
   #exited(failure: string): void {
     Thread.#running.delete(this);
+    this.#kept.clear();
     if (Thread.#running.size === 0) process.off("exit", Thread.#onExit);
     const error = this.stopped ?? new UnavailableError(`the renewal thread died: ${failure}`, "WORKER_FAILED");
     if (!this.stopped) {

@@ -285,6 +285,8 @@ export class Acquisition implements Waiter {
 
   /** Keeps the queue position while the request waits, and replaces an attempt whose response may be lost. */
   async #maintain(): Promise<void> {
+    const message = this.#context.servers.reportSilence();
+    if (message) this.#context.post({ type: "warning", id: 0, warning: { kind: "no-server", message, names: [] } });
     if (this.#attempt === 0 || this.#granted) return;
     if (now() - this.#attemptSent > MAX_PARKED) this.interrupt();
     if (!this.#lease) await this.poll();

@@ -1,11 +1,11 @@
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
 import { formatDuration } from "../duration.js";
 import { closed, LostError, ReleasedError } from "../errors.js";
 import type { Config, Message, Operations } from "../messages.js";
 import { Acquisition } from "./acquisition.js";
 import { Cleanup } from "./cleanup.js";
-import { type Context, randomRequestId } from "./context.js";
+import { type Context, randomRequestId, type RenewedLease } from "./context.js";
 import { Hold } from "./hold.js";
 import { LeaseState } from "./lease.js";
 import { Renewer } from "./renewer.js";
@@ -13,7 +13,7 @@ import { Servers } from "./servers.js";
 import { Waiters } from "./waiters.js";
 import { observe, watch } from "./watch.js";
 
-/** How long close waits for a server. */
+/** How long close waits for running work and for a server. */
 const CLOSE_TIMEOUT = 2000;
 /** The server's limit on request IDs per abandon. */
 const MAX_ABANDON = 4096;
@@ -109,20 +109,32 @@ export class Core {
   };
 
   /** The caller must have aborted all other calls. */
-  readonly close: Handlers["close"] = async () => {
+  readonly close: Handlers["close"] = async ({ keep, linger }) => {
     const { leases, cleanup } = this.#context;
     for (const discard of this.#unclaimed.values()) discard();
     this.#unclaimed.clear();
+    const kept = this.#keepOnly(keep);
     const requestIds: string[] = [];
     for (const lease of leases) {
+      if (kept.has(lease)) continue;
       lease.end(closed());
       if (lease.requestId) requestIds.push(lease.requestId);
       else lease.release().catch(() => undefined);
     }
     while (requestIds.length > 0) void cleanup.abandon({ requestIds: requestIds.splice(0, MAX_ABANDON) }, () => true);
     await nextTurn(); // the aborted acquisitions abandon their requests
-    await cleanup.drain(CLOSE_TIMEOUT);
+    await Promise.all([cleanup.drain(CLOSE_TIMEOUT), linger && sleep(CLOSE_TIMEOUT)]);
   };
+
+  /** Returns the leases of the locks with the given handle IDs, and releases their other locks. */
+  #keepOnly(ids: number[]): Set<RenewedLease> {
+    const holds = new Set(ids.map((id) => this.#handles.get(id)).filter((target) => target instanceof Hold));
+    const leases = new Set([...holds].map((hold) => hold.lease));
+    for (const other of this.#handles.values()) {
+      if (other instanceof Hold && other.inUse && leases.has(other.lease) && !holds.has(other)) other.release().catch(() => undefined);
+    }
+    return leases;
+  }
 
   /** The caller checks a handle before it uses it, so one is missing only if its lease has just been released. */
   #lookUp(id: number): Hold | LeaseState | Stream {

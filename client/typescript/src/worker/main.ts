@@ -3,7 +3,7 @@
 import { workerData } from "node:worker_threads";
 import { joinClock, syncClock } from "../clock.js";
 import { closed } from "../errors.js";
-import { type Message, type Request, type StampedRequest, toPlain, type WorkerData } from "../messages.js";
+import { type Message, type Operations, type Request, type StampedRequest, toPlain, type WorkerData } from "../messages.js";
 import { Core } from "./core.js";
 import { Queue } from "./queue.js";
 
@@ -56,7 +56,7 @@ async function run({ id, operation, args }: Extract<Request, { args: unknown }>)
     post({ type: "reply", id, error: toPlain(error) });
   }
   running.delete(id);
-  if (operation === "close") {
+  if (operation === "close" && (args as Parameters<Operations["close"]>[0]).keep.length === 0) {
     Atomics.store(done, 0, 1);
     Atomics.notify(done, 0);
   }

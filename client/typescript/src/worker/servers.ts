@@ -5,7 +5,7 @@ import { ExhaustedError, LevelTooLowError, NotHeldError, UnavailableError } from
 import type { Config } from "../messages.js";
 import { Backoff } from "./backoff.js";
 import { Endpoint, type Lane } from "./endpoint.js";
-import { NoRoomError, Transient } from "./failure.js";
+import { isDefinite, NoRoomError, Transient } from "./failure.js";
 import { Pool } from "./pool.js";
 
 /** Milliseconds for one attempt of a call that does not block. */
@@ -14,6 +14,8 @@ export const ATTEMPT_TIMEOUT = 5000;
 const WAIT_ATTEMPT_TIMEOUT = 60_000;
 /** How long a call waits for the cluster's level to rise. */
 const LEVEL_TIMEOUT = 10_000;
+/** How long no server may respond before a waiting acquisition warns. */
+const SILENCE_WARNING = 3000;
 /** The connections for calls that do not wait, and again for cleanup. */
 const POOL_SIZE = 16;
 
@@ -58,6 +60,8 @@ export class Servers {
   readonly #failures = new Map<Endpoint, string>();
   readonly #pools: Partial<Record<Lane, Pool>> = { call: new Pool(POOL_SIZE), cleanup: new Pool(POOL_SIZE) };
   #index = 0;
+  /** Set from the first failure without a server's response until the next response. */
+  #silence?: { since: number; reported: boolean };
 
   constructor(config: Config, onClusterChange: (previous: string) => void) {
     const credentials = new Credentials(config);
@@ -73,6 +77,8 @@ export class Servers {
   failed(endpoint: Endpoint, failure: Transient): void {
     if (failure.reason === "SUPERSEDED") return; // the endpoint has a newer attempt
     this.#failures.set(endpoint, failure.message);
+    if (failure.reason) this.#silence = undefined;
+    else this.#silence ??= { since: now(), reported: false };
     // A connection keeps the certificate that it was opened with.
     if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle(failure.silentSince);
     if (endpoint === this.current && failure.reason !== "OTHER_CLUSTER") this.#index = (this.#index + 1) % this.#endpoints.length;
@@ -82,6 +88,14 @@ export class Servers {
   unavailable(summary = "no server responded in time"): UnavailableError {
     const reasons = [...this.#failures].map(([endpoint, message]) => `${endpoint.url}: ${message}`);
     return new UnavailableError(`${summary}: ${reasons.join("; ") || `${this.current.url}: no response`}`, "UNAVAILABLE");
+  }
+
+  /** Returns a warning's message, once, if no server has responded for a few seconds. */
+  reportSilence(): string | undefined {
+    const silence = this.#silence;
+    if (!silence || silence.reported || now() - silence.since < SILENCE_WARNING) return undefined;
+    silence.reported = true;
+    return this.unavailable("waiting for a server").message;
   }
 
   /** Makes one attempt at the current endpoint. */
@@ -94,12 +108,15 @@ export class Servers {
     try {
       const response = await current.send<T>({ path, fields, clusterId, timeout, lane, signal, onSent });
       this.#failures.delete(current);
+      this.#silence = undefined;
       this.#observe(cluster, response.clusterId);
       return { body: response.body, sent, cluster };
     } catch (error) {
       if (error instanceof Transient) {
         this.#observe(cluster, error.cluster);
         this.failed(current, error);
+      } else if (isDefinite(error)) {
+        this.#silence = undefined;
       }
       throw error;
     }

@@ -1,0 +1,85 @@
+// What close and the caller's listeners can do to running work.
+
+import assert from "node:assert/strict";
+import * as file from "node:test";
+import { test } from "node:test";
+import { ClosedError, type Lock, NotAcquiredError, type Warning } from "@distlock/client";
+import { aborted, connect, packageDir, run, serve } from "./helpers.mjs";
+
+const server = await serve(file);
+const other = connect(file, server.url);
+
+function deferred<T = void>(): { promise: Promise<T>; resolve(value: T): void } {
+  let resolve: (value: T) => void = () => undefined;
+  const promise = new Promise<T>((settle) => (resolve = settle));
+  return { promise, resolve };
+}
+
+file.describe("close", { concurrency: true }, () => {
+  for (const scope of ["using", "lease", "elect"] as const) {
+    test(`keeps the lock of ${scope} until its function ends`, async (t) => {
+      const client = connect(t, server.url);
+      const [began, finish] = [deferred<Lock>(), deferred()];
+      const work = (_: AbortSignal, lock: Lock): Promise<void> => (began.resolve(lock), finish.promise);
+      const lease = await client.lease({ ttl: "2s" });
+      await lease.acquire(`idle/${scope}`);
+      const name = `busy/${scope}`;
+      const running = {
+        using: () => client.using(name, { ttl: "2s" }, work),
+        lease: () => lease.using(name, {}, work),
+        elect: () => assert.rejects(client.elect(name, { ttl: "1h" }, work), ClosedError),
+      }[scope]();
+      const lock = await began.promise;
+      await client.close();
+      assert.ok(lock.signal.reason instanceof ClosedError);
+      await other.acquire(`idle/${scope}`, { wait: 0 });
+      await assert.rejects(other.acquire(name, { wait: "500ms" }), NotAcquiredError); // a TTL has passed by then
+      finish.resolve();
+      await running;
+      await other.acquire(name, { wait: 0 });
+    });
+  }
+
+  test("waits for work that stops", async (t) => {
+    const client = connect(t, server.url);
+    const began = deferred();
+    const running = client.using("stopping", {}, async (signal) => {
+      began.resolve();
+      await aborted(signal);
+      await assert.rejects(other.acquire("stopping", { wait: "100ms" }), NotAcquiredError);
+    });
+    await Promise.all([running, began.promise.then(() => client.close())]);
+    await other.acquire("stopping", { wait: 0 });
+  });
+
+  test("lets the process exit although its work never ends", async () => {
+    const program = `
+      const client = new (require("@distlock/client").Distlock)(process.argv[1]);
+      client.using("endless", {}, () => new Promise(() => client.close()));`;
+    await run(process.execPath, ["-e", program, server.url], { cwd: packageDir });
+    await other.acquire("endless", { wait: 0 });
+  });
+
+  test("ends a wait that has warned once of a missing server", async (t) => {
+    const gone = await serve(t);
+    const [warned, warnings] = [deferred(), [] as Warning[]];
+    const client = connect(t, gone.url, { onWarning: (warning) => (warnings.push(warning), warned.resolve()) });
+    await gone.kill();
+    const waiting = ["a", "b"].map((name) => assert.rejects(client.acquire(name, { ttl: "1s" }), ClosedError));
+    await warned.promise;
+    await Promise.all([client.close(), ...waiting]);
+    assert.deepEqual(warnings.map((warning) => warning.kind), ["no-server"]);
+    assert.match(warnings[0].message, new RegExp(`^waiting for a server: ${gone.url}: .`));
+  });
+});
+
+test("a listener cannot hide a loss from a leader", async () => {
+  const cancel = new AbortController();
+  const leading = other.elect("listened", { ttl: "1s", signal: cancel.signal }, async (signal, lock) => {
+    for (const source of [lock.signal, lock.recalled]) source.addEventListener("abort", (event) => event.stopImmediatePropagation());
+    await other.forceRelease("listened");
+    await aborted(signal);
+    cancel.abort();
+  });
+  await assert.rejects(leading, { name: "AbortError" });
+});
