@@ -45,11 +45,13 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/fence"
@@ -75,6 +77,7 @@ type env struct {
 	logger    *zap.Logger
 	onWarning func(Warning)
 	callbacks *callbacks
+	logs      *callbacks // separate, so that a blocked logger delays no callback
 
 	accepting     context.Context // canceled when Close begins, to stop new acquisitions
 	stopAccepting context.CancelFunc
@@ -157,9 +160,16 @@ type Warning struct {
 // warn logs a warning and passes it to the WithOnWarning callback.
 func (e *env) warn(text string, w Warning) {
 	w.text = text
-	e.logger.Warn(text, zap.Strings("locks", w.Names), zap.Error(w.Err))
+	e.logLater(zapcore.WarnLevel, text, zap.Strings("locks", slices.Clone(w.Names)), zap.Error(w.Err))
 	if e.onWarning != nil {
 		e.callbacks.add(func() { e.onWarning(w) })
+	}
+}
+
+// logLater logs on another goroutine, so that a blocked logger cannot delay renewals or deadlines.
+func (e *env) logLater(level zapcore.Level, text string, fields ...zap.Field) {
+	if entry := e.logger.Check(level, text); entry != nil {
+		e.logs.add(func() { entry.Write(fields...) })
 	}
 }
 
@@ -231,7 +241,7 @@ func newClient(opts ...Option) *Client {
 	c := &Client{env: env{clock: clockwork.NewRealClock(), now: boottime()}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.accepting, c.stopAccepting = context.WithCancel(c.ctx)
-	c.callbacks = &callbacks{ctx: c.ctx}
+	c.callbacks, c.logs = &callbacks{ctx: c.ctx}, &callbacks{ctx: c.ctx}
 	if host, err := os.Hostname(); err == nil {
 		c.owner = fmt.Sprintf("%s:%d", host, os.Getpid())
 	}
@@ -262,6 +272,9 @@ func newClient(opts ...Option) *Client {
 // ErrClosed. Locks acquired with NoRenew or UnderLeaseID remain held, but their contexts
 // are canceled.
 //
+// Close also cancels the functions that Do and Elect are running, and waits for them within the
+// same two seconds. The lock of one that takes longer is renewed until it returns.
+//
 // Close may be called from a callback. It does not wait for callbacks: one that is
 // already running continues, and queued ones are dropped.
 func (c *Client) Close() error {
@@ -285,6 +298,19 @@ func (c *Client) Close() error {
 		c.cleanup.flush(ctx, nil) // flush the tasks that those releases added
 	case <-ctx.Done():
 	}
+	if c.renewal.kept.Load() == 0 {
+		return c.shutDown(released)
+	}
+	c.conns.refuseCalls()
+	go func() { // ends after the last function has returned
+		<-released
+		c.shutDown(released)
+	}()
+	return nil
+}
+
+// shutDown closes the connections, and waits for the client's goroutines and for released.
+func (c *Client) shutDown(released <-chan struct{}) error {
 	err := c.conns.close()
 	c.renewal.group.Wait()
 	c.cleanup.group.Wait()

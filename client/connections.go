@@ -49,6 +49,7 @@ type connections struct {
 	sawSilence  atomic.Bool                // a server has been found silent since the last renewal
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
+	refusing    atomic.Bool                // Close has returned, but some locks are still renewed
 
 	mu             sync.Mutex // guards what follows
 	endpoints      []string

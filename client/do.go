@@ -21,12 +21,16 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 	if err != nil {
 		return err
 	}
+	if err := c.renewal.beginWork(l); err != nil {
+		return err
+	}
 	working, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(l.Context(), func() { cancel(l.Err()) })
 	defer stop()
 	defer func() {
 		cancel(ErrReleased) // before the release, to stop goroutines that fn left behind
+		l.endWork()
 		if lost := l.finish(ctx); lost != nil && !errors.Is(err, lost) {
 			err = errors.Join(lost, err)
 		}

@@ -43,6 +43,9 @@ func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx co
 		if err != nil {
 			return err
 		}
+		if err := c.renewal.beginWork(l); err != nil {
+			return err
+		}
 		deposed, err := l.lead(ctx, lead)
 		if !deposed {
 			return err
@@ -59,6 +62,7 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	defer func() { // runs even if fn panics
 		stop(nil)
 		waiting.Wait()
+		l.endWork()
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
 		l.GiveBack(within) // continues in the background if there is no response

@@ -37,7 +37,7 @@ func (cs *connections) watchLiveness() {
 			silent = nil
 			continue
 		}
-		cs.logger.Debug("liveness probe timed out", zap.String("endpoint", conn.endpoint))
+		cs.logLater(zap.DebugLevel, "liveness probe timed out", zap.String("endpoint", conn.endpoint))
 		// Only closing the connection makes a waiting call move. Renewals are repeated anyway, so
 		// without such a call the connection stays open, in case the server is merely slow.
 		if cs.callerWaits() {

@@ -112,7 +112,7 @@ func (l *Lock) lossError(cause error) error {
 		return cause
 	}
 	own := *lost
-	own.Names, own.Token, own.LeaseID, own.atMost = l.names, l.token, l.leaseID, l.AtMost()
+	own.Names, own.Token, own.LeaseID, own.atMost = l.Names(), l.token, l.leaseID, l.AtMost()
 	own.replaced = own.Cause == CauseRecalled && l.isReplaced()
 	return &own
 }

@@ -29,6 +29,9 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 			ctx, cancel = context.WithDeadline(ctx, r.began.Add(timeout))
 			defer cancel()
 		}
+		if cs.refusing.Load() {
+			return ErrClosed
+		}
 		var err error
 		if r.conn, r.endpoints, err = cs.pick(); err != nil {
 			return err

@@ -102,7 +102,7 @@ func (f reloadingTLS) ClientHandshake(ctx context.Context, authority string, raw
 	if err == nil {
 		f.cs.lastTLS.Store(cfg)
 	} else {
-		f.cs.logger.Warn("failed to reload the TLS files; connecting with their previous contents", zap.Error(err))
+		f.cs.logLater(zap.WarnLevel, "failed to reload the TLS files; connecting with their previous contents", zap.Error(err))
 		cfg = f.cs.lastTLS.Load()
 	}
 	return credentials.NewTLS(cfg).ClientHandshake(ctx, authority, raw)

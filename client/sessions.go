@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock/fence"
@@ -29,7 +30,9 @@ type renewal struct {
 
 	// Close waits for these calls. Adding one requires mu and !closed.
 	requests sync.WaitGroup // acquisitions and grants
-	releases sync.WaitGroup // releases and revocations
+	releases sync.WaitGroup // releases and revocations, including those of kept sessions
+
+	kept atomic.Int64 // sessions that Close has left to their work, and that are not released yet
 
 	// mu guards what follows, and the mutable fields of every session, wait and Lock.
 	// Their contexts are canceled only while it is held.
@@ -83,6 +86,8 @@ type session struct {
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
 	locksAtClose []*Lock
+	working      bool // Do or Elect is running a function under its lock
+	kept         bool // Close has left its release to endWork
 
 	lossCount   uint64 // the number of lost holds that renewals have reported
 	lossesSeen  uint64 // how many of them are accounted for
@@ -264,8 +269,8 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	return true, r.beginRelease(l.session), lost
 }
 
-// close ends all sessions and returns those that this client was renewing, ordered by ID.
-// first is false if close was already called.
+// close ends all sessions except those with running work, and returns the ones that this client was
+// renewing, ordered by ID. first is false if close was already called.
 func (r *renewal) close() (renewed []*session, first bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -273,8 +278,12 @@ func (r *renewal) close() (renewed []*session, first bool) {
 		return nil, false
 	}
 	r.closed = true
-	renewed = slices.SortedFunc(maps.Values(r.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
-	for _, s := range renewed {
+	for _, s := range slices.SortedFunc(maps.Values(r.sessions), func(a, b *session) int { return cmp.Compare(a.id, b.id) }) {
+		if s.working {
+			r.keep(s)
+			continue
+		}
+		renewed = append(renewed, s)
 		s.locksAtClose = s.locks
 		r.end(s, ErrReleased)
 	}

@@ -1,0 +1,74 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// This file keeps Close from releasing a lock under which Do or Elect runs a function:
+//
+//	beginWork -> Close cancels the lock's context, but keeps renewing -> endWork releases the lock
+
+// beginWork records that a function is about to run under a lock that no caller has seen yet. It fails
+// if Close has already released the lock.
+func (r *renewal) beginWork(l *Lock) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return ErrClosed
+	}
+	l.session.working = true
+	return nil
+}
+
+// keep ends a session for its caller, but not its renewals. The caller must hold r.mu.
+func (r *renewal) keep(s *session) {
+	for _, l := range s.locks {
+		r.clearAlarm(l)
+	}
+	s.cancel(ErrReleased) // an implicit lease shares its lock's context
+	s.locks, s.kept = nil, true
+	r.kept.Add(1)
+	r.releases.Add(1)
+}
+
+// stopWorking undoes beginWork. If Close has kept the session, it ends it and reports true.
+func (r *renewal) stopWorking(s *session) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.working = false
+	if s.kept {
+		r.end(s, ErrReleased)
+	}
+	return s.kept
+}
+
+// endWork releases the lock if Close has kept it. If no server responds in time, the lease expires.
+func (l *Lock) endWork() {
+	c, s := l.client, l.session
+	if !c.renewal.stopWorking(s) {
+		return
+	}
+	defer c.renewal.releases.Done()
+	defer c.renewal.kept.Add(-1)
+	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
+	defer cancel()
+	for { // connections.retry may refuse calls by now
+		op := abandonOperation(&pb.AbandonRequest{RequestId: s.request})
+		_, err := c.conns.tryOnce(ctx, op, attemptOptions{timeout: c.conns.attemptTimeout()}, isFinal)
+		if err == nil || isFinal(err) || !sleep(ctx, 100*time.Millisecond) {
+			return
+		}
+	}
+}
+
+// refuseCalls makes pending and later calls fail with ErrClosed. Renewals continue on new connections.
+func (cs *connections) refuseCalls() {
+	cs.refusing.Store(true)
+	list, _ := cs.all()
+	for _, conn := range list {
+		cs.drop(conn)
+	}
+}
