@@ -26,7 +26,8 @@ func delayedResponses(language, build, flags string) layer {
 }
 
 // buildJava compiles the Java client with its program, and sets $classes to their class path.
-const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath && " +
+const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
+	"dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath && " +
 	"classes=../java/core/target/classes:../java/core/target/test-classes:$(cat client/java/core/target/classpath) && "
 
 // layers lists every exploration.
