@@ -77,7 +77,8 @@
             <id>default-compile</id>
             <configuration>
               <compilerArgs>
-                <arg>-Xlint:all,-processing</arg>
+                <!-- The exports check wants a transitive JSpecify, which every modular application would then need. -->
+                <arg>-Xlint:all,-processing,-exports</arg>
                 <arg>-Xdoclint:all,-missing</arg>
                 <!-- Linking a dynamic concatenation would delay the first lock and the first renewal. -->
                 <arg>-XDstringConcat=inline</arg>
@@ -103,6 +104,7 @@
           <execution>
             <id>default-testCompile</id>
             <configuration>
+              <useModulePath>false</useModulePath>
               <compileSourceRoots>
                 <root>${project.basedir}/src/test/java</root>
                 <root>${project.basedir}/../testing/src/test/java</root>
@@ -115,6 +117,7 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.6</version>
         <configuration>
+          <useModulePath>false</useModulePath>
           <!-- With a parallelism of 1, CompletableFuture would not use the common pool that a test saturates. -->
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.util.concurrent.ForkJoinPool.common.parallelism=2</argLine>
           <systemPropertyVariables>

@@ -138,7 +138,7 @@ final class Acquisition {
     }
 
     private Hold publish(HoldState state, Json grant) {
-        state.publish(options.interruptOnLoss ? Thread.currentThread() : null);
+        state.publish(options);
         return new Hold(session, state, grant);
     }
 

@@ -7,7 +7,7 @@ import java.time.Duration;
 
 /** Validates the arguments that the server cannot check. */
 final class Arguments {
-    private static final Duration YEAR = Duration.ofDays(365);
+    static final Duration YEAR = Duration.ofDays(365);
 
     private Arguments() {}
 

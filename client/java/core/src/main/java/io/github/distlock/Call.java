@@ -16,6 +16,8 @@ final class Call implements AutoCloseable {
     record Reply(Json body, long sent, Servers.Cluster cluster) {}
 
     final long deadline;
+    /** The hold that the call serves. While that is in use, the call works even on a closed client. */
+    final @Nullable HoldState hold;
     private final Session session;
     private final CompletableFuture<DistlockException> aborted = new CompletableFuture<>();
     /** Whether an attempt may have had an effect. */
@@ -26,8 +28,18 @@ final class Call implements AutoCloseable {
         this(session, session.now() + session.timeout);
     }
 
+    /** Starts a call for a hold, with the client's timeout. */
+    Call(Session session, HoldState hold) {
+        this(session, session.now() + session.timeout, hold);
+    }
+
     Call(Session session, long deadline) {
+        this(session, deadline, null);
+    }
+
+    private Call(Session session, long deadline, @Nullable HoldState hold) {
         this.session = session;
+        this.hold = hold;
         this.deadline = deadline;
         session.register(this);
     }

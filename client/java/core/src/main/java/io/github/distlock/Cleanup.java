@@ -121,9 +121,9 @@ final class Cleanup {
         }
     }
 
-    /** Waits a short time for all deliveries. */
-    void drain() {
-        await(CompletableFuture.allOf(pending.toArray(new CompletableFuture<?>[0])), CLOSE_TIMEOUT);
+    /** Returns a future that completes once the current deliveries have ended. */
+    CompletableFuture<?> allDelivered() {
+        return CompletableFuture.allOf(pending.toArray(new CompletableFuture<?>[0]));
     }
 
     @SuppressWarnings({"FutureReturnValueIgnored", "CollectionUndefinedEquality"})

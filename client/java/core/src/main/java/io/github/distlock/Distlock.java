@@ -10,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -32,9 +33,34 @@ public final class Distlock implements Locker, AutoCloseable {
         this.session = session;
     }
 
-    /** Returns a builder for a client of the members with these URLs, such as {@code http://localhost:50080}. */
+    /** Returns a builder for a client of the members with these URLs, such as {@code http://localhost:50080}. It reads no variables. */
     public static Builder builder(String... endpoints) {
-        return new Builder(endpoints);
+        if (endpoints.length == 0) {
+            throw new IllegalArgumentException("at least one endpoint is required; pass a URL, or call builderFromEnv");
+        }
+        List<URI> urls = Stream.of(endpoints).map(Arguments::endpoint).toList();
+        return new Builder(hasTlsFiles -> urls);
+    }
+
+    /**
+     * Creates a client from the command line's variables: DISTLOCK_TLS, DISTLOCK_TLS_CA, DISTLOCK_TLS_CERT, DISTLOCK_TLS_KEY,
+     * DISTLOCK_TOKEN_FILE and DISTLOCK_TIMEOUT. DISTLOCK_URL lists the servers' URLs, separated by commas. Without it, each HOST:50051 in
+     * DISTLOCK_ENDPOINTS stands for HOST:50080, and the default is localhost.
+     *
+     * @throws IllegalArgumentException if a variable is invalid, if DISTLOCK_ENDPOINTS has another port, or if only DISTLOCK_CONTEXT
+     *     names the servers
+     */
+    public static Distlock fromEnv() {
+        return builderFromEnv().build();
+    }
+
+    /** Returns a builder with the settings of {@link #fromEnv}, which its methods override. */
+    public static Builder builderFromEnv() {
+        return builder(new Environment(System.getenv()));
+    }
+
+    static Builder builder(Environment environment) {
+        return environment.configure(new Builder(environment::endpoints));
     }
 
     @Override
@@ -50,14 +76,14 @@ public final class Distlock implements Locker, AutoCloseable {
     /**
      * Campaigns for a lock, and runs the leader on a new thread. A loss or recall interrupts that thread, and the campaign resumes once
      * the leader has returned. If it returns on its own, this method resigns and returns. An interrupt of the calling thread also stops
-     * the leader, and then resigns.
+     * the leader, and then resigns. So does closing the client, after which this method throws with the reason {@code CLOSED}.
      *
      * @throws ExecutionException if the leader threw an exception before it was deposed
      */
     public void elect(String name, LockOptions options, Leader leader) throws InterruptedException, ExecutionException {
         boolean deposed;
         do {
-            deposed = new Term(acquire(name, options.interruptOnLoss(false))).run(leader);
+            deposed = new Term(acquire(name, options.interruptOnLoss(false).onClose(OnClose.DEPOSE))).run(leader);
         } while (deposed);
     }
 
@@ -85,7 +111,19 @@ public final class Distlock implements Locker, AutoCloseable {
         }
     }
 
-    /** Cancels all calls and frees all locks. Holds that are still open are lost. It waits about two seconds at most for a server. */
+    /**
+     * Cancels all acquisitions, rejects new ones and stops the leaders, but frees no lock under running work: open holds and leases are
+     * renewed until they are released or the JVM exits. It waits up to two seconds for that, and up to two more for a server. Use it
+     * instead of {@link #close} if other threads may still work, for example as a bean's destroy method.
+     */
+    public void shutdown() {
+        session.shutdown();
+    }
+
+    /**
+     * Like {@link #shutdown}, but also frees the locks of open holds, which are then lost. It spares holds with
+     * {@link LockOptions#keepOnClose}, such as those of ShedLock tasks and Spring's locks, and a leader's until it has returned.
+     */
     @Override
     public void close() {
         session.close();
@@ -93,21 +131,19 @@ public final class Distlock implements Locker, AutoCloseable {
 
     /** Configures a client. The token and TLS files are reread when they change. */
     public static final class Builder {
-        private final List<URI> endpoints;
+        /** Returns the URLs, given whether the client has TLS files. */
+        private final Function<Boolean, List<URI>> urls;
         private @Nullable String owner;
         private Duration timeout = Duration.ofSeconds(10);
         private @Nullable Path tokenFile;
         private @Nullable Path caFile;
         private @Nullable Path certificateFile;
         private @Nullable Path keyFile;
-        private Consumer<Warning> onWarning = warning -> System.getLogger(Distlock.class.getName()).log(System.Logger.Level.WARNING, warning.message());
+        private Consumer<Warning> onWarning = warning -> Log.warn(warning.message(), null);
         private LeaseClock clock = LeaseClock.system();
 
-        private Builder(String... endpoints) {
-            if (endpoints.length == 0) {
-                throw new IllegalArgumentException("at least one endpoint is required");
-            }
-            this.endpoints = Stream.of(endpoints).map(Arguments::endpoint).toList();
+        private Builder(Function<Boolean, List<URI>> urls) {
+            this.urls = urls;
         }
 
         /** Sets the label that other clients see. The default is HOST:PID. */
@@ -141,7 +177,7 @@ public final class Distlock implements Locker, AutoCloseable {
             return this;
         }
 
-        /** Receives the warnings that otherwise go to {@link System.Logger}. */
+        /** Receives the warnings that otherwise go to {@link System.Logger}. The listener may block, and may be called concurrently. */
         public Builder onWarning(Consumer<Warning> listener) {
             onWarning = listener;
             return this;
@@ -158,6 +194,7 @@ public final class Distlock implements Locker, AutoCloseable {
          * @throws IllegalArgumentException if a file is unusable, or does not suit the endpoints
          */
         public Distlock build() {
+            List<URI> endpoints = urls.apply(caFile != null || certificateFile != null);
             var credentials = new Credentials(tokenFile, caFile, certificateFile, keyFile);
             endpoints.forEach(credentials::check);
             List<Endpoint> members = endpoints.stream().map(uri -> new Endpoint(uri.toString(), credentials)).toList();

@@ -67,8 +67,13 @@ public final class Hold implements AutoCloseable {
     /** Returns how much longer the lock lasts if no renewal succeeds, or zero if it has ended. */
     public Duration remaining() {
         synchronized (session) {
-            return Duration.ofNanos(state.refresh());
+            long left = state.refresh();
+            if (state.reported == null) {
+                return Duration.ofNanos(left);
+            }
         }
+        flushOwnInterrupt();
+        return Duration.ZERO;
     }
 
     /** Reports whether the lock is still held. */
@@ -83,22 +88,28 @@ public final class Hold implements AutoCloseable {
      * @throws DistlockException with the reason {@code RELEASED} if it was released
      */
     public void check() {
+        DistlockException failure;
         synchronized (session) {
             state.refresh();
-            if (state.ended != null) {
-                throw state.ended.copy();
-            }
+            failure = state.reported;
+        }
+        if (failure != null) {
+            flushOwnInterrupt();
+            throw failure.copy();
         }
     }
 
-    /** Returns a future that completes when the lock is lost, and is canceled if it is released first. Its callbacks may block. */
+    /**
+     * Returns a new future that completes when the lock is lost, and is canceled if it is released first. Its callbacks may block, and
+     * you may cancel it or give it a timeout: that affects neither the hold nor the futures of other calls.
+     */
     public CompletableFuture<LockLostException> lost() {
-        return state.lost;
+        return state.lost.subscribe();
     }
 
-    /** Returns a future that completes when the holder is asked to release the lock, which it still holds for {@link #remaining}. */
+    /** Like {@link #lost}, for a request to release the lock, which is still held for {@link #remaining}. It is never canceled. */
     public CompletableFuture<Recall> recalled() {
-        return state.recalled;
+        return state.recalled.subscribe();
     }
 
     /** Replaces the hold's metadata. Concurrent updates take effect in order. */
@@ -106,7 +117,7 @@ public final class Hold implements AutoCloseable {
         Map<String, Object> fields = state.identity();
         fields.put("metadata", Map.copyOf(metadata));
         updating.lockInterruptibly();
-        try (Call call = new Call(session)) {
+        try (Call call = new Call(session, state)) {
             do {
                 check();
                 fields.put("replaces", metadataRevision);
@@ -149,8 +160,12 @@ public final class Hold implements AutoCloseable {
         synchronized (session) {
             successor = state.recall == null ? 0 : state.recall.toLeaseId();
         }
-        if (finish(successor, Cleanup.CLOSE_TIMEOUT) instanceof LockLostException loss) {
+        DistlockException failure = finish(successor, Cleanup.CLOSE_TIMEOUT);
+        if (failure instanceof LockLostException loss) {
             throw loss;
+        }
+        if (failure != null) {
+            Log.warn("the " + (successor == 0 ? "release" : "handover") + " of " + this + " was not acknowledged: " + failure.getMessage(), null);
         }
     }
 
@@ -162,25 +177,36 @@ public final class Hold implements AutoCloseable {
     /** Reports whether the hold was lost or recalled, without the delay of the futures. */
     boolean wasDeposed() {
         synchronized (session) {
-            return state.recall != null || state.ended instanceof LockLostException;
+            return state.recall != null || state.reported instanceof LockLostException;
         }
     }
 
     private @Nullable DistlockException finish(long toLeaseId, Duration timeout) {
-        CompletableFuture<?> delivery;
+        CompletableFuture<?> delivery = null;
+        DistlockException unreportedLoss;
         synchronized (session) {
             state.refresh();
-            boolean first = !releaseCalled;
+            unreportedLoss = !releaseCalled && state.reported instanceof LockLostException loss ? loss.copy() : null;
             releaseCalled = true;
-            if (state.ended != null) {
-                boolean unreportedLoss = first && state.ended instanceof LockLostException;
-                return unreportedLoss ? state.ended.copy() : null;
+            if (state.ended == null) {
+                state.markReleased();
+                delivery = state.sendRelease(toLeaseId);
             }
-            state.markReleased();
-            delivery = state.sendRelease(toLeaseId);
         }
-        DistlockException failure = session.cleanup.await(delivery, timeout);
+        if (state.interrupt != null) {
+            state.interrupt.flush();
+        }
+        DistlockException failure = delivery == null ? null : session.cleanup.await(delivery, timeout);
+        if (unreportedLoss != null) {
+            return unreportedLoss;
+        }
         return failure instanceof LockLostException loss ? loss.about(state.subject) : failure;
+    }
+
+    private void flushOwnInterrupt() {
+        if (state.interrupt != null) {
+            state.interrupt.flushInTarget();
+        }
     }
 
     /** Returns false if the revision was outdated, because an update that timed out was applied after all. */

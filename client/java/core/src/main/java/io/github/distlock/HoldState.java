@@ -16,11 +16,14 @@ final class HoldState {
     final long token;
     final List<String> names;
     final String subject;
-    /** The futures complete on other threads, so that the application's callbacks never run under the monitor. */
-    final CompletableFuture<LockLostException> lost = new CompletableFuture<>();
-    final CompletableFuture<Recall> recalled = new CompletableFuture<>();
+    final Signal<LockLostException> lost = new Signal<>();
+    final Signal<Recall> recalled = new Signal<>();
     @Nullable DistlockException ended;
+    /** Why the holder must stop. It is {@code ended}, except that a deposed leader gets a loss while its lock is still renewed. */
+    @Nullable DistlockException reported;
     @Nullable Recall recall;
+    OnClose onClose = OnClose.RELEASE;
+    @Nullable LossInterrupt interrupt;
 
     private final Session session;
     private final String requestId;
@@ -32,7 +35,6 @@ final class HoldState {
     private long unvouchedDeadline;
     private long recallDeadline = LeaseClock.NEVER;
     private boolean published;
-    private @Nullable Thread interruptOnLoss;
 
     HoldState(Session session, LeaseState lease, Json grant, long lockDelay, long requested, long unvouchedDeadline) {
         this.session = session;
@@ -62,6 +64,10 @@ final class HoldState {
         return published && ended == null;
     }
 
+    boolean outlivesClose() {
+        return inUse() && onClose != OnClose.RELEASE;
+    }
+
     boolean isVouched() {
         return unvouchedDeadline == LeaseClock.NEVER;
     }
@@ -72,7 +78,7 @@ final class HoldState {
     }
 
     /** Shares the hold with the caller, or throws if it has ended or its deadline has passed. */
-    void publish(@Nullable Thread toInterrupt) {
+    void publish(LockOptions options) {
         if (session.now() >= Math.min(ownDeadline(), lease.report.expiry())) {
             end(lossAtDeadline());
         }
@@ -81,10 +87,12 @@ final class HoldState {
         }
         lease.start();
         published = true;
-        interruptOnLoss = toInterrupt;
-        if (recall != null) {
-            recalled.complete(recall); // the caller has no callbacks yet that could block
+        onClose = options.onClose;
+        interrupt = options.interruptOnLoss ? new LossInterrupt(Thread.currentThread()) : null;
+        if (onClose == OnClose.DEPOSE && session.isClosed()) {
+            report(Session.closedLoss(subject));
         }
+        announceRecall();
         schedule();
     }
 
@@ -155,18 +163,24 @@ final class HoldState {
         }
         ended = why;
         alarm.clear();
-        lease.holds.remove(this);
-        if (lease.implicit) {
-            lease.end(why);
-        }
-        if (!(why instanceof LockLostException loss)) {
-            Threads.POOL.execute(() -> lost.cancel(false));
+        lease.holdEnded(this, why);
+        report(why);
+    }
+
+    /** Notifies the holder that it must stop. Only the first call has an effect. */
+    void report(DistlockException why) {
+        if (reported != null) {
             return;
         }
-        if (interruptOnLoss != null) {
-            interruptOnLoss.interrupt(); // under the monitor, so that no interrupt follows a release
+        reported = why;
+        if (!(why instanceof LockLostException loss)) {
+            lost.fire(future -> future.cancel(false));
+            return;
         }
-        Threads.POOL.execute(() -> lost.complete(loss.copy()));
+        if (interrupt != null) {
+            interrupt.trigger();
+        }
+        lost.fire(future -> future.complete(loss.copy()));
     }
 
     private long ownDeadline() {
@@ -187,8 +201,8 @@ final class HoldState {
 
     private void announceRecall() {
         Recall current = recall;
-        if (current != null && !recalled.isDone()) {
-            Threads.POOL.execute(() -> recalled.complete(current));
+        if (current != null) {
+            recalled.fire(future -> future.complete(current));
         }
     }
 

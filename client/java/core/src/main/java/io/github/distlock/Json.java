@@ -60,8 +60,12 @@ final class Json {
 
     /** Returns a duration such as "1m30.5s" in nanoseconds. */
     long nanos(String field) {
-        long total = 0;
-        Matcher part = DURATION_PART.matcher(text(field));
+        return parseNanos(text(field)).longValue();
+    }
+
+    static BigDecimal parseNanos(String duration) {
+        BigDecimal total = BigDecimal.ZERO;
+        Matcher part = DURATION_PART.matcher(duration);
         while (part.find()) {
             TimeUnit unit = switch (part.group(2)) {
                 case "h" -> TimeUnit.HOURS;
@@ -71,7 +75,7 @@ final class Json {
                 case "ns" -> TimeUnit.NANOSECONDS;
                 default -> TimeUnit.MICROSECONDS;
             };
-            total += new BigDecimal(part.group(1)).multiply(BigDecimal.valueOf(unit.toNanos(1))).longValue();
+            total = total.add(new BigDecimal(part.group(1)).multiply(BigDecimal.valueOf(unit.toNanos(1))));
         }
         return total;
     }

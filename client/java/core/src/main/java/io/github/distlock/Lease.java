@@ -54,6 +54,7 @@ public final class Lease implements Locker, AutoCloseable {
 
     /**
      * Releases the lease's locks and cancels its acquisitions. It waits up to two seconds for a server. Only the first call has an effect.
+     * Holds with {@link LockOptions#keepOnClose} continue until they are released.
      *
      * @throws LockLostException if the lease was lost
      */
@@ -66,7 +67,7 @@ public final class Lease implements Locker, AutoCloseable {
             }
             closed = true;
             state.check();
-            delivery = state.release(released(state));
+            delivery = state.close(released(state));
         }
         session.cleanup.await(delivery, Cleanup.CLOSE_TIMEOUT);
     }

@@ -40,6 +40,8 @@ final class LeaseState implements Renewer.Listener {
     private final Alarm alarm;
     private final TokenChecks tokenChecks;
     private final List<Verification> verifications = new ArrayList<>();
+    /** Why the lease was closed, if it continues only for the holds that outlive that. */
+    private @Nullable DistlockException closed;
     private boolean started;
     /** Whether a renewal has been requested since the last response. */
     private boolean renewing;
@@ -99,11 +101,14 @@ final class LeaseState implements Renewer.Listener {
         schedule();
     }
 
-    /** Throws the error that ended the lease, if any. */
+    /** Throws the error that ended or closed the lease, if any. */
     void check() {
         enforceDeadline();
         if (ended != null) {
             throw ended.copy();
+        }
+        if (closed != null) {
+            throw closed.copy();
         }
     }
 
@@ -124,29 +129,38 @@ final class LeaseState implements Renewer.Listener {
         ended = error;
         goneAt = session.now() + ttl + TimeUnit.SECONDS.toNanos(1);
         alarm.clear();
-        session.leases.remove(this);
+        session.leaseEnded(this);
         acquiring.forEach(call -> call.abort(error));
         failVerifications(error);
         List.copyOf(holds).forEach(hold -> hold.leaseEnded(error));
     }
 
-    /** Ends an explicit lease, and releases its holds without lock-delays. */
-    CompletableFuture<?> release(DistlockException why) {
-        end(why);
-        return session.cleanup.deliver("locks/abandon", Map.of("leaseId", id, "endLease", true), cluster, this::mayExist);
+    /** Ends an implicit lease with its hold, and a closed one with its last. The server's copy is then left to expire. */
+    void holdEnded(HoldState hold, DistlockException why) {
+        holds.remove(hold);
+        if (implicit) {
+            end(why);
+        } else if (closed != null && holds.stream().noneMatch(HoldState::inUse)) {
+            end(closed);
+        }
     }
 
-    /** Frees the lease's locks. Their holders see a loss, because their work is no longer protected. */
-    @SuppressWarnings("FutureReturnValueIgnored")
-    void clientClosed() {
-        var loss = new LockLostException(subject(), "closed", "", "the client was closed");
-        if (!implicit) {
-            release(loss);
-            return;
+    /** Cancels the acquisitions, and releases the holds without lock-delays. If some outlive that, the lease continues until they end. */
+    CompletableFuture<?> close(DistlockException why) {
+        boolean continues = holds.stream().anyMatch(HoldState::outlivesClose);
+        if (!continues && !implicit) {
+            end(why);
+            return session.cleanup.deliver("locks/abandon", Map.of("leaseId", id, "endLease", true), cluster, this::mayExist);
         }
-        List<HoldState> inUse = holds.stream().filter(HoldState::inUse).toList();
-        end(loss);
-        inUse.forEach(hold -> hold.sendRelease(0));
+        List<HoldState> toRelease = holds.stream().filter(hold -> hold.inUse() && !hold.outlivesClose()).toList();
+        if (continues) {
+            closed = why;
+            acquiring.forEach(call -> call.abort(why));
+            toRelease.forEach(hold -> hold.leaseEnded(why));
+        } else {
+            end(why);
+        }
+        return CompletableFuture.allOf(toRelease.stream().map(hold -> hold.sendRelease(0)).toArray(CompletableFuture<?>[]::new));
     }
 
     /** Reports whether the server may still have the lease. It does not require the monitor. */

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 
 /** The options of an acquisition. Instances are immutable: each method returns a changed copy. */
 public final class LockOptions {
-    private static final LockOptions DEFAULTS = new LockOptions(Map.of(), TimeUnit.SECONDS.toNanos(30), null, false);
+    private static final LockOptions DEFAULTS = new LockOptions(Map.of(), TimeUnit.SECONDS.toNanos(30), null, false, OnClose.RELEASE);
     private static final Duration LONGEST_WAIT = Duration.ofDays(365);
 
     /** The options that are fields of the request. */
@@ -16,12 +16,14 @@ public final class LockOptions {
     final long ttl;
     final @Nullable Duration maxWait;
     final boolean interruptOnLoss;
+    final OnClose onClose;
 
-    private LockOptions(Map<String, Object> fields, long ttl, @Nullable Duration maxWait, boolean interruptOnLoss) {
+    private LockOptions(Map<String, Object> fields, long ttl, @Nullable Duration maxWait, boolean interruptOnLoss, OnClose onClose) {
         this.fields = fields;
         this.ttl = ttl;
         this.maxWait = maxWait;
         this.interruptOnLoss = interruptOnLoss;
+        this.onClose = onClose;
     }
 
     /** Returns the options for an exclusive lock with a TTL of 30 seconds. */
@@ -31,17 +33,25 @@ public final class LockOptions {
 
     /** Sets how long the lock outlives a dead holder, at least 100 ms. Under a {@link Lease}, the lease's TTL applies instead. */
     public LockOptions ttl(Duration ttl) {
-        return new LockOptions(fields, Arguments.duration("ttl", ttl, 100).toNanos(), maxWait, interruptOnLoss);
+        return new LockOptions(fields, Arguments.duration("ttl", ttl, 100).toNanos(), maxWait, interruptOnLoss, onClose);
     }
 
     /** Limits the time in the queue. Zero or less does not wait, and more than a year waits forever. */
     public LockOptions maxWait(Duration maxWait) {
-        return new LockOptions(fields, ttl, maxWait.isNegative() ? Duration.ZERO : maxWait, interruptOnLoss);
+        return new LockOptions(fields, ttl, maxWait.isNegative() ? Duration.ZERO : maxWait, interruptOnLoss, onClose);
     }
 
     /** Sets whether a loss interrupts the thread that acquired the lock. No interrupt is sent after the release. */
     public LockOptions interruptOnLoss(boolean interruptOnLoss) {
-        return new LockOptions(fields, ttl, maxWait, interruptOnLoss);
+        return new LockOptions(fields, ttl, maxWait, interruptOnLoss, onClose);
+    }
+
+    /**
+     * Sets whether the hold outlives the closing of its client or lease. It is then renewed until it is released or the JVM exits. Use
+     * it for work that may still run when another thread closes the client.
+     */
+    public LockOptions keepOnClose(boolean keep) {
+        return onClose(keep ? OnClose.KEEP : OnClose.RELEASE);
     }
 
     /** Requests a shared hold, which excludes only exclusive ones. */
@@ -85,6 +95,10 @@ public final class LockOptions {
         return with("metadata", Map.copyOf(metadata));
     }
 
+    LockOptions onClose(OnClose onClose) {
+        return new LockOptions(fields, ttl, maxWait, interruptOnLoss, onClose);
+    }
+
     long waitNanos() {
         return maxWait == null || maxWait.compareTo(LONGEST_WAIT) > 0 ? LeaseClock.NEVER : maxWait.toNanos();
     }
@@ -100,6 +114,6 @@ public final class LockOptions {
     private LockOptions with(String field, @Nullable Object value) {
         Map<String, Object> changed = new HashMap<>(fields);
         changed.compute(field, (name, old) -> value);
-        return new LockOptions(Map.copyOf(changed), ttl, maxWait, interruptOnLoss);
+        return new LockOptions(Map.copyOf(changed), ttl, maxWait, interruptOnLoss, onClose);
     }
 }

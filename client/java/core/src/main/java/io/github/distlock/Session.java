@@ -23,8 +23,10 @@ final class Session {
     private final LeaseClock clock;
     private final Consumer<Warning> onWarning;
     private final Set<Call> calls = new HashSet<>();
-    private final CompletableFuture<Boolean> callsEnded = new CompletableFuture<>();
+    /** Completes when a closed client has no calls or leases left. */
+    private final CompletableFuture<Boolean> idle = new CompletableFuture<>();
     private boolean closed;
+    private boolean leasesClosed;
 
     Session(List<Endpoint> endpoints, String owner, long timeout, LeaseClock clock, Consumer<Warning> onWarning) {
         this.owner = owner;
@@ -46,7 +48,7 @@ final class Session {
     }
 
     void warn(List<String> names, String message) {
-        Threads.POOL.execute(() -> onWarning.accept(new Warning(names, message)));
+        Threads.execute(() -> onWarning.accept(new Warning(names, message)));
     }
 
     synchronized void checkOpen() {
@@ -55,32 +57,80 @@ final class Session {
         }
     }
 
+    synchronized boolean isClosed() {
+        return closed;
+    }
+
     synchronized void register(Call call) {
-        checkOpen();
+        if (call.hold == null || !call.hold.inUse()) {
+            checkOpen();
+        }
         calls.add(call);
     }
 
     synchronized void unregister(Call call) {
         calls.remove(call);
-        if (closed && calls.isEmpty()) {
-            callsEnded.complete(true);
-        }
+        signalIfIdle();
     }
 
-    void close() {
+    synchronized void leaseEnded(LeaseState lease) {
+        leases.remove(lease);
+        signalIfIdle();
+    }
+
+    /** Cancels the calls and deposes the leaders. All holds continue until they are released. */
+    void shutdown() {
         synchronized (this) {
             if (closed) {
                 return;
             }
-            closed = true;
-            calls.forEach(call -> call.abort(closedError()));
-            List.copyOf(leases).forEach(LeaseState::clientClosed);
-            if (calls.isEmpty()) {
-                callsEnded.complete(true);
-            }
+            stopAccepting();
         }
-        cleanup.await(callsEnded, Cleanup.CLOSE_TIMEOUT); // the aborted acquisitions abandon their requests
-        cleanup.drain();
+        awaitReleases();
+    }
+
+    /** Like shutdown, but frees the locks that do not outlive it. Their holders see a loss, because their work is no longer protected. */
+    @SuppressWarnings("FutureReturnValueIgnored")
+    void close() {
+        synchronized (this) {
+            if (leasesClosed) {
+                return;
+            }
+            leasesClosed = true;
+            stopAccepting();
+            List.copyOf(leases).forEach(lease -> lease.close(closedLoss(lease.subject())));
+            calls.stream().filter(call -> call.hold != null && !call.hold.inUse()).forEach(call -> call.abort(closedError()));
+        }
+        awaitReleases();
+    }
+
+    static LockLostException closedLoss(String subject) {
+        return new LockLostException(subject, "closed", "", "the client was closed");
+    }
+
+    private void stopAccepting() {
+        closed = true;
+        calls.stream().filter(call -> call.hold == null).forEach(call -> call.abort(closedError()));
+        for (LeaseState lease : leases) {
+            lease.holds.stream().filter(hold -> hold.onClose == OnClose.DEPOSE).forEach(hold -> hold.report(closedLoss(hold.subject)));
+        }
+        signalIfIdle();
+    }
+
+    private void signalIfIdle() {
+        if (closed && calls.isEmpty() && leases.isEmpty()) {
+            idle.complete(true);
+        }
+    }
+
+    /** Gives aborted acquisitions and stopping work a moment to free their locks, because the JVM may exit next. */
+    private void awaitReleases() {
+        cleanup.await(idle, Cleanup.CLOSE_TIMEOUT);
+        CompletableFuture<?> delivered;
+        synchronized (this) { // a hold ends and starts its release under the monitor
+            delivered = cleanup.allDelivered();
+        }
+        cleanup.await(delivered, Cleanup.CLOSE_TIMEOUT);
     }
 
     /** Ends the old cluster's leases, because their IDs belong to other clients in the new one. */

@@ -23,27 +23,34 @@ final class Term {
         hold.recalled().thenRun(over::countDown);
         finished.thenRun(over::countDown);
         Thread thread = new Thread(() -> lead(leader), "distlock-leader");
-        boolean lostAtRelease;
+        boolean interrupted = true;
+        boolean deposed;
         try {
             thread.start();
             over.await();
+            interrupted = false;
         } finally {
             if (thread.isAlive()) {
                 thread.interrupt();
                 finished.join();
             }
-            lostAtRelease = resign();
+            deposed = resign() || hold.wasDeposed();
+            if (deposed || interrupted) {
+                logUnexpectedFailure();
+            }
         }
-        boolean deposed = lostAtRelease || hold.wasDeposed();
-        Throwable thrown = failure;
-        if (thrown != null && !deposed) {
-            throw new ExecutionException(thrown);
-        }
-        boolean expected = thrown == null || thrown instanceof InterruptedException || thrown instanceof LockLostException;
-        if (!expected) {
-            System.getLogger(Distlock.class.getName()).log(System.Logger.Level.WARNING, "the deposed leader of " + hold + " failed", thrown);
+        if (failure != null && !deposed) {
+            throw new ExecutionException(failure);
         }
         return deposed;
+    }
+
+    private void logUnexpectedFailure() {
+        Throwable thrown = failure;
+        boolean expected = thrown == null || thrown instanceof InterruptedException || thrown instanceof LockLostException;
+        if (!expected) {
+            Log.warn("the deposed leader of " + hold + " failed", thrown);
+        }
     }
 
     private void lead(Leader leader) {

@@ -26,9 +26,23 @@ final class Threads {
 
     private Threads() {}
 
-    /** Runs a task that does not block, after a delay that ignores suspend. */
+    /** Runs a task that may block, and logs its failure. */
+    static void execute(Runnable task) {
+        POOL.execute(() -> runLogged(task));
+    }
+
+    /** Runs a task that has no caller to throw to. The failure is logged on another thread, because a logger may block. */
+    static void runLogged(Runnable task) {
+        try {
+            task.run();
+        } catch (Throwable t) {
+            POOL.execute(() -> Log.warn("a background task of the distlock client failed", t));
+        }
+    }
+
+    /** Runs a task that does not block, after a delay that ignores suspend, and logs its failure. */
     static Future<?> schedule(long nanos, Runnable task) {
-        return TIMER.schedule(task, nanos, TimeUnit.NANOSECONDS);
+        return TIMER.schedule(() -> runLogged(task), nanos, TimeUnit.NANOSECONDS);
     }
 
     /** Returns an executor that runs a limited number of tasks at a time. */

@@ -25,13 +25,13 @@ final class TokenChecks {
         unchecked.removeIf(hold -> !hold.inUse()); // an acquisition verifies its own grant
         if (!unchecked.isEmpty()) {
             List<HoldState> holds = List.copyOf(unchecked);
-            Threads.POOL.execute(() -> checkAll(holds, report));
+            Threads.execute(() -> checkAll(holds, report));
         }
     }
 
     private void checkAll(List<HoldState> holds, LeaseReport report) {
         for (HoldState hold : holds) {
-            try (Call call = new Call(session)) {
+            try (Call call = new Call(session, hold)) {
                 boolean live = call.invoke("locks/check-token", Map.of("name", hold.names.get(0), "token", hold.token), lease.cluster).body().flag("live");
                 synchronized (session) {
                     if (!live) {

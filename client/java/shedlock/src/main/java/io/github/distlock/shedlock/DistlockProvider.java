@@ -1,6 +1,7 @@
 package io.github.distlock.shedlock;
 
 import io.github.distlock.DistlockException;
+import io.github.distlock.Hold;
 import io.github.distlock.LockOptions;
 import io.github.distlock.Locker;
 import java.time.Duration;
@@ -12,7 +13,8 @@ import net.javacrumbs.shedlock.support.LockException;
 
 /**
  * A ShedLock provider. It renews each lock while its task runs, so the lock of a crashed node ends after one TTL, however long
- * {@code lockAtMostFor} is. {@code lockAtLeastFor} is the server's minimum hold time, which outlives a crash.
+ * {@code lockAtMostFor} is. {@code lockAtLeastFor} is the server's minimum hold time, which outlives a crash. A running
+ * task keeps its lock when the client is closed.
  */
 public final class DistlockProvider implements ExtensibleLockProvider {
     private final Locker locker;
@@ -28,14 +30,29 @@ public final class DistlockProvider implements ExtensibleLockProvider {
     public DistlockProvider(Locker locker, String prefix, LockOptions options) {
         this.locker = locker;
         this.prefix = prefix;
-        this.options = options.maxWait(Duration.ZERO);
+        this.options = options.maxWait(Duration.ZERO).keepOnClose(true);
+    }
+
+    /**
+     * Returns the hold of the task that runs on this thread, which has the pass for a guard and reports a loss. With nested tasks, it
+     * returns the innermost one's. You may pass it to other threads, but do not close it.
+     *
+     * @throws IllegalStateException if the thread runs no task that a DistlockProvider has locked
+     */
+    public static Hold currentHold() {
+        TaskHold task = TaskHold.current();
+        if (task == null) {
+            throw new IllegalStateException(
+                    "this thread holds no ShedLock lock; call currentHold on the thread of a @SchedulerLock method, and check @EnableSchedulerLock");
+        }
+        return task.hold;
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         try {
             return locker.tryAcquire(prefix + configuration.getName(), options.holdAtLeast(configuration.getLockAtLeastFor()))
-                    .map(hold -> new TimedLock(hold, configuration, Duration.ZERO));
+                    .map(hold -> new TimedLock(TaskHold.begin(hold), configuration, Duration.ZERO));
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             return Optional.empty();

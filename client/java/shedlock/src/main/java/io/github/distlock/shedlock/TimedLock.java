@@ -1,7 +1,5 @@
 package io.github.distlock.shedlock;
 
-import io.github.distlock.Hold;
-import io.github.distlock.LockLostException;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.Future;
@@ -17,10 +15,9 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * 100 ms and cannot be extended.
  */
 final class TimedLock extends AbstractSimpleLock {
-    private static final System.Logger LOG = System.getLogger(DistlockProvider.class.getName());
     private static final ScheduledThreadPoolExecutor TIMER = newTimer();
 
-    private final Hold hold;
+    private final TaskHold task;
     private final long start = System.nanoTime();
     /** The minimum hold time that the client must provide, because the server's cannot be extended either. */
     private final long keepFor;
@@ -28,37 +25,39 @@ final class TimedLock extends AbstractSimpleLock {
     /** Whether the task has unlocked or extended the lock, or the timer has ended it. */
     private final AtomicBoolean over = new AtomicBoolean();
 
-    TimedLock(Hold hold, LockConfiguration configuration, Duration keepFor) {
+    TimedLock(TaskHold task, LockConfiguration configuration, Duration keepFor) {
         super(configuration);
-        this.hold = hold;
+        this.task = task;
         this.keepFor = TimeUnit.NANOSECONDS.convert(keepFor);
-        expiry = TIMER.schedule(this::expire, TimeUnit.NANOSECONDS.convert(configuration.getLockAtMostFor()), TimeUnit.NANOSECONDS);
+        expiry = schedule(this::expire, TimeUnit.NANOSECONDS.convert(configuration.getLockAtMostFor()));
     }
 
     @Override
     @SuppressWarnings("FutureReturnValueIgnored")
     protected void doUnlock() {
+        task.finish();
         if (!stopTimer()) {
             return;
         }
         long left = keepFor - (System.nanoTime() - start);
         if (left > 0) {
-            TIMER.schedule(this::release, left, TimeUnit.NANOSECONDS);
+            schedule(task::release, left);
         } else {
-            release();
+            task.release();
         }
     }
 
     @Override
     protected Optional<SimpleLock> doExtend(LockConfiguration extension) {
         boolean inTime = System.nanoTime() - start < TimeUnit.NANOSECONDS.convert(lockConfiguration.getLockAtMostFor());
-        if (!stopTimer()) {
-            return Optional.empty();
+        boolean stopped = stopTimer();
+        if (stopped && inTime && task.hold.isHeld()) {
+            return Optional.of(new TimedLock(task, extension, extension.getLockAtLeastFor()));
         }
-        if (inTime && hold.isHeld()) {
-            return Optional.of(new TimedLock(hold, extension, extension.getLockAtLeastFor()));
+        task.finish(); // ShedLock does not unlock after a failed extension
+        if (stopped) {
+            task.release();
         }
-        release();
         return Optional.empty();
     }
 
@@ -70,26 +69,23 @@ final class TimedLock extends AbstractSimpleLock {
 
     private void expire() {
         if (over.compareAndSet(false, true)) {
-            LOG.log(System.Logger.Level.WARNING, "releasing " + hold + ": its task has run for longer than lockAtMostFor");
-            release();
+            task.releaseOverdue();
         }
     }
 
-    /** ShedLock has no way to report a loss, and an exception would hide the task's result. */
-    private void release() {
-        try {
-            hold.close();
-        } catch (LockLostException e) {
-            LOG.log(System.Logger.Level.WARNING, "the task may have overlapped with another run: " + e.getMessage());
-        }
+    /** Runs an action on its own thread, because a release may wait for a server or a logger, which must not delay other locks. */
+    private static Future<?> schedule(Runnable action, long nanos) {
+        return TIMER.schedule(() -> daemon(action).start(), nanos, TimeUnit.NANOSECONDS);
+    }
+
+    private static Thread daemon(Runnable action) {
+        Thread thread = new Thread(action, "distlock-shedlock");
+        thread.setDaemon(true);
+        return thread;
     }
 
     private static ScheduledThreadPoolExecutor newTimer() {
-        var timer = new ScheduledThreadPoolExecutor(1, task -> {
-            Thread thread = new Thread(task, "distlock-shedlock");
-            thread.setDaemon(true);
-            return thread;
-        });
+        var timer = new ScheduledThreadPoolExecutor(1, TimedLock::daemon);
         timer.setRemoveOnCancelPolicy(true);
         timer.setKeepAliveTime(10, TimeUnit.SECONDS);
         timer.allowCoreThreadTimeOut(true);

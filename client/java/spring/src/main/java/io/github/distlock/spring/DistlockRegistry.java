@@ -8,7 +8,8 @@ import org.springframework.integration.support.locks.LockRegistry;
 
 /**
  * A Spring Integration lock registry. It renews its locks while they are held, and keeps nothing for a lock that is not, so there is
- * nothing to expire. Threads of one process queue at the server, like those of different processes.
+ * nothing to expire. Threads of one process queue at the server, like those of different processes. A thread keeps its lock
+ * when the client is closed, until it unlocks it.
  */
 public final class DistlockRegistry implements LockRegistry<RegistryLock> {
     private final Locker locker;
@@ -25,7 +26,7 @@ public final class DistlockRegistry implements LockRegistry<RegistryLock> {
     public DistlockRegistry(Locker locker, String prefix, LockOptions options) {
         this.locker = locker;
         this.prefix = prefix;
-        this.options = options;
+        this.options = options.keepOnClose(true);
     }
 
     /** Returns the lock for a key, which must be a string. Locks for equal keys are interchangeable. */

@@ -1,0 +1,119 @@
+package io.github.distlock;
+
+import java.math.BigDecimal;
+import java.net.URI;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** Reads a client's settings from the command line's variables, by the rules of the other clients. Errors name the variable. */
+final class Environment {
+    private static final Pattern DEFAULT_GRPC_ADDRESS = Pattern.compile("([\\w.-]+|\\[[\\da-fA-F:.]+]):50051");
+    private static final Set<String> TRUE = Set.of("1", "t", "T", "true", "True", "TRUE");
+    private static final Set<String> FALSE = Set.of("", "0", "f", "F", "false", "False", "FALSE");
+    private static final String NUMBER = "(\\d+\\.?\\d*|\\.\\d+)";
+
+    private final Map<String, String> variables;
+
+    Environment(Map<String, String> variables) {
+        this.variables = variables;
+    }
+
+    /** Applies every setting but the endpoints, whose scheme depends on the builder's final TLS files. */
+    Distlock.Builder configure(Distlock.Builder builder) {
+        Path token = path("DISTLOCK_TOKEN_FILE");
+        if (token != null) {
+            builder.tokenFile(token);
+        }
+        Path ca = path("DISTLOCK_TLS_CA");
+        if (ca != null) {
+            builder.caFile(ca);
+        }
+        Path certificate = path("DISTLOCK_TLS_CERT");
+        Path key = path("DISTLOCK_TLS_KEY");
+        if (certificate != null && key != null) {
+            builder.clientCertificate(certificate, key);
+        } else if (certificate != null || key != null) {
+            throw invalid("DISTLOCK_TLS_CERT", "must be set together with DISTLOCK_TLS_KEY");
+        }
+        String timeout = text("DISTLOCK_TIMEOUT");
+        return timeout.isEmpty() ? builder : builder.timeout(parseTimeout(timeout));
+    }
+
+    /** Returns the servers' URLs. It uses the default only if nothing suggests that another server is meant. */
+    List<URI> endpoints(boolean hasTlsFiles) {
+        boolean tls = requestsTls() || hasTlsFiles;
+        String urls = variables.get("DISTLOCK_URL");
+        if (urls != null) {
+            return split(urls).map(url -> endpoint("DISTLOCK_URL", url, tls)).toList();
+        }
+        if (variables.containsKey("DISTLOCK_CONTEXT") && !variables.containsKey("DISTLOCK_ENDPOINTS")) {
+            throw invalid("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_URL");
+        }
+        return split(variables.getOrDefault("DISTLOCK_ENDPOINTS", "localhost:50051")).map(address -> httpPortOf(address, tls)).toList();
+    }
+
+    private boolean requestsTls() {
+        String flag = text("DISTLOCK_TLS");
+        if (!TRUE.contains(flag) && !FALSE.contains(flag)) {
+            throw invalid("DISTLOCK_TLS", "must be true or false; got \"" + flag + "\"");
+        }
+        return TRUE.contains(flag);
+    }
+
+    /** With another gRPC port, the default HTTP port may belong to a different cluster on the same host. */
+    private static URI httpPortOf(String address, boolean tls) {
+        Matcher parts = DEFAULT_GRPC_ADDRESS.matcher(address);
+        if (!parts.matches()) {
+            String shown = address.contains("@") ? "an address with credentials" : "\"" + address + "\"";
+            throw invalid("DISTLOCK_ENDPOINTS", "the HTTP port of " + shown + " is unknown; set DISTLOCK_URL to the servers' URLs");
+        }
+        return endpoint("DISTLOCK_ENDPOINTS", (tls ? "https://" : "http://") + parts.group(1) + ":50080", tls);
+    }
+
+    private static URI endpoint(String variable, String url, boolean tls) {
+        URI uri;
+        try {
+            uri = Arguments.endpoint(url);
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException(variable + ": " + e.getMessage(), e);
+        }
+        if (tls && !uri.getScheme().equals("https")) {
+            throw invalid(variable, "TLS is configured, but " + uri + " does not use it; change it to https://");
+        }
+        return uri;
+    }
+
+    /** Parses a duration in Go's syntax, or a number of seconds. */
+    private static Duration parseTimeout(String text) {
+        String withUnit = text.matches(NUMBER) ? text + "s" : text;
+        BigDecimal nanos = withUnit.matches("(" + NUMBER + "(ns|us|µs|ms|s|m|h))+") ? Json.parseNanos(withUnit) : BigDecimal.ZERO;
+        boolean inRange = nanos.doubleValue() >= 1e6 && nanos.doubleValue() <= Arguments.YEAR.toNanos();
+        if (!inRange) {
+            throw invalid("DISTLOCK_TIMEOUT", "must be a duration from 1ms to a year, such as 10s; got \"" + text + "\"");
+        }
+        return Duration.ofNanos(nanos.longValue());
+    }
+
+    private static Stream<String> split(String list) {
+        return Stream.of(list.split(",", -1)).map(String::strip);
+    }
+
+    private String text(String variable) {
+        return variables.getOrDefault(variable, "");
+    }
+
+    private @Nullable Path path(String variable) {
+        return text(variable).isEmpty() ? null : Path.of(text(variable));
+    }
+
+    private static IllegalArgumentException invalid(String variable, String problem) {
+        return new IllegalArgumentException(variable + ": " + problem);
+    }
+}
