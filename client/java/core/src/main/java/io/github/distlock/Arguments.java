@@ -3,6 +3,7 @@ package io.github.distlock;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URI;
+import java.net.URISyntaxException;
 import java.time.Duration;
 
 /** Validates the arguments that the server cannot check. */
@@ -30,12 +31,39 @@ final class Arguments {
         if (url.contains("@")) {
             throw new IllegalArgumentException("an endpoint must not contain credentials; use a token file or a client certificate");
         }
-        if (url.matches("https?://[^?#\\s]+")) {
-            URI uri = URI.create(url.replaceFirst("/+$", ""));
-            if (uri.getHost() != null && uri.getPort() <= 65535) {
-                return uri;
-            }
+        if (url.matches("https?://([^/]*,.*|.*,\\s*https?://.*)")) {
+            throw invalidEndpoint(url, "pass each URL separately");
         }
-        throw new IllegalArgumentException("an endpoint must be the URL of an HTTP port, such as http://localhost:50080; got \"" + url + "\"");
+        if (!url.matches("(?s)https?://.+")) {
+            throw invalidEndpoint(url, "it must start with http:// or https://");
+        }
+        if (url.matches("https?://[^\\[/]*:[^/]*:.*")) {
+            throw invalidEndpoint(url, "it has several colons; put IPv6 addresses in brackets");
+        }
+        URI uri;
+        try {
+            uri = new URI(url.replaceFirst("/+$", "")).parseServerAuthority();
+        } catch (URISyntaxException e) {
+            boolean underscore = url.matches("https?://[^/]*_.*");
+            throw invalidEndpoint(url, underscore ? "Java rejects underscores in host names; use an alias or the IP address" : lowerCase(e.getReason()));
+        }
+        if (uri.getHost() == null) {
+            throw invalidEndpoint(url, "it has no host");
+        }
+        if (uri.getPort() > 65535) {
+            throw invalidEndpoint(url, "its port is above 65535");
+        }
+        if (uri.getRawQuery() != null || uri.getRawFragment() != null) {
+            throw invalidEndpoint(url, "it must not have a query or fragment");
+        }
+        return uri;
+    }
+
+    private static String lowerCase(String sentence) {
+        return Character.toLowerCase(sentence.charAt(0)) + sentence.substring(1);
+    }
+
+    private static IllegalArgumentException invalidEndpoint(String url, String problem) {
+        return new IllegalArgumentException("invalid endpoint \"" + url + "\": " + problem + " (expected a URL such as http://localhost:50080)");
     }
 }

@@ -1,6 +1,7 @@
 package io.github.distlock;
 
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -15,6 +16,9 @@ final class Call implements AutoCloseable {
     /** A successful attempt. */
     record Reply(Json body, long sent, Servers.Cluster cluster) {}
 
+    /** How long a call looks for a server before it warns. */
+    private static final long WARN_AFTER = TimeUnit.SECONDS.toNanos(2);
+
     final long deadline;
     /** The hold that the call serves. While that is in use, the call works even on a closed client. */
     final @Nullable HoldState hold;
@@ -22,6 +26,7 @@ final class Call implements AutoCloseable {
     private final CompletableFuture<DistlockException> aborted = new CompletableFuture<>();
     /** Whether an attempt may have had an effect. */
     private boolean delivered;
+    private long failingSince = LeaseClock.NEVER;
 
     /** Starts a call with the client's timeout. */
     Call(Session session) {
@@ -90,6 +95,9 @@ final class Call implements AutoCloseable {
                     unusable.add(attempt.endpoint());
                 } else {
                     unusable.remove(attempt.endpoint());
+                    // A wait may have been working until it failed.
+                    boolean mayHaveQueued = waits && e.kind == AttemptFailure.Kind.UNKNOWN && !session.servers.isSuspect(attempt);
+                    warnIfUnreachable(mayHaveQueued ? session.now() : attempt.sent());
                 }
             } catch (Failures.Refusal e) {
                 // An overloaded server rejects a retry without checking whether it has the request already.
@@ -109,6 +117,16 @@ final class Call implements AutoCloseable {
             if (session.now() >= deadline) {
                 throw session.servers.timedOut();
             }
+        }
+    }
+
+    private void warnIfUnreachable(long failedAt) {
+        if (failingSince == LeaseClock.NEVER || session.servers.respondedSince(failingSince)) {
+            failingSince = failedAt;
+        }
+        boolean overdue = session.now() - failingSince >= WARN_AFTER && !session.servers.respondedSince(failingSince);
+        if (overdue && session.servers.claimOutageWarning()) {
+            session.warn(List.of(), session.servers.unavailable("waiting for a server").getMessage());
         }
     }
 

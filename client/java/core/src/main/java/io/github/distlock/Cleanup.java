@@ -151,8 +151,16 @@ final class Cleanup {
         }
 
         @Override
-        @SuppressWarnings("FutureReturnValueIgnored")
         public void run() {
+            try {
+                attempt();
+            } catch (Throwable t) {
+                done.completeExceptionally(t);
+            }
+        }
+
+        @SuppressWarnings("FutureReturnValueIgnored")
+        private void attempt() {
             Servers.Attempt attempt = servers.send(path, fields, issuer, Servers.ATTEMPT_TIMEOUT);
             try {
                 done.complete(attempt.response().join());

@@ -3,7 +3,9 @@ package io.github.distlock;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
 import java.io.IOException;
+import java.nio.file.AccessDeniedException;
 import java.nio.file.Files;
+import java.nio.file.NoSuchFileException;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFileAttributeView;
 import java.nio.file.attribute.PosixFilePermissions;
@@ -27,8 +29,16 @@ final class CredentialFiles {
             if (TOKEN.matcher(file.toString()).find()) { // the message and the cause would reveal it
                 throw new IllegalArgumentException("got a token or key instead of a path; put it in a file");
             }
-            throw new IllegalArgumentException("cannot read " + file, e);
+            throw new IllegalArgumentException("cannot read " + file + ": " + problem(e), e);
         }
+    }
+
+    /** The message of these exceptions is only the path. */
+    private static String problem(IOException error) {
+        if (error instanceof NoSuchFileException) {
+            return "no such file";
+        }
+        return error instanceof AccessDeniedException ? "permission denied" : String.valueOf(error.getMessage());
     }
 
     private static void checkMode(Path file, boolean secret) throws IOException {

@@ -20,6 +20,9 @@ final class Credentials {
     private @Nullable String token;
     private @Nullable Pem pem;
     private @Nullable SSLContext context;
+    /** Whether the last reload failed, and has been logged. */
+    private boolean tokenStale;
+    private boolean contextStale;
 
     Credentials(@Nullable Path tokenFile, @Nullable Path caFile, @Nullable Path certificateFile, @Nullable Path keyFile) {
         this.tokenFile = tokenFile;
@@ -53,10 +56,15 @@ final class Credentials {
                 throw new IllegalArgumentException(tokenFile + " must contain exactly one token");
             }
             token = contents;
+            tokenStale = false;
         } catch (IllegalArgumentException e) {
             if (token == null) {
                 throw e;
             }
+            if (!tokenStale) {
+                warnOfFailedReload(e);
+            }
+            tokenStale = true;
         }
         return token;
     }
@@ -69,12 +77,21 @@ final class Credentials {
                 context = current.toContext();
                 pem = current;
             }
+            contextStale = false;
         } catch (IllegalArgumentException e) {
             if (context == null) {
                 throw e;
             }
+            if (!contextStale) {
+                warnOfFailedReload(e);
+            }
+            contextStale = true;
         }
         return context;
+    }
+
+    private static void warnOfFailedReload(IllegalArgumentException failure) {
+        Threads.execute(() -> Log.warn("reload failed; still using the previous credentials: " + failure.getMessage(), null));
     }
 
     private static @Nullable String read(@Nullable Path file, boolean confidential) {

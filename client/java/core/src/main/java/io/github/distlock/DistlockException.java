@@ -2,6 +2,8 @@ package io.github.distlock;
 
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
 
 /** A failed distlock operation. */
 public class DistlockException extends RuntimeException {
@@ -29,7 +31,9 @@ public class DistlockException extends RuntimeException {
 
     /** Returns an equal exception with the caller's stack. try-with-resources fails if its body and close throw the same object. */
     DistlockException copy() {
-        return new DistlockException(reason, getMessage());
+        var copy = new DistlockException(reason, getMessage());
+        copy.initCause(getCause());
+        return copy;
     }
 
     /** Reports whether this is the server's final answer, which leaves no doubt about the outcome. */
@@ -44,6 +48,10 @@ public class DistlockException extends RuntimeException {
                 return e;
             }
         }
-        return new DistlockException("INTERNAL", failure.toString());
+        boolean wrapped = failure instanceof ExecutionException || failure instanceof CompletionException;
+        Throwable cause = wrapped ? Objects.requireNonNullElse(failure.getCause(), failure) : failure;
+        var internal = new DistlockException("INTERNAL", "the client failed: " + cause);
+        internal.initCause(cause);
+        return internal;
     }
 }

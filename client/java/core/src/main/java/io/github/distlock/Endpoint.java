@@ -33,6 +33,7 @@ final class Endpoint {
     private @Nullable HttpClient http;
     /** Whether {@code http} has had a response, and may therefore have idle connections. */
     private boolean pooling;
+    private volatile boolean hasResponded;
 
     Endpoint(String url, Credentials credentials) {
         this.url = url;
@@ -88,12 +89,13 @@ final class Endpoint {
             HttpResponse<String> response = client(url.startsWith("https:") ? credentials.context() : NO_TLS)
                     .send(request, HttpResponse.BodyHandlers.ofString(UTF_8));
             dialLimit.reset();
+            hasResponded = true;
             synchronized (this) {
                 pooling = true;
             }
             return response;
         } catch (IOException e) {
-            throw Failures.fromNetwork(e);
+            throw Failures.fromNetwork(e, hasResponded);
         }
     }
 

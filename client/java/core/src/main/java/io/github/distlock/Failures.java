@@ -3,9 +3,15 @@ package io.github.distlock;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.ProtocolException;
+import java.net.UnknownHostException;
 import java.net.http.HttpConnectTimeoutException;
+import java.nio.channels.UnresolvedAddressException;
 import java.security.cert.CertificateException;
+import java.security.cert.CertificateExpiredException;
+import java.security.cert.CertificateNotYetValidException;
+import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Stream;
 import javax.net.ssl.SSLException;
 
 /** Classifies failed requests as final errors or as failures that a retry may overcome. */
@@ -37,10 +43,11 @@ final class Failures {
         };
     }
 
-    static AttemptFailure fromNetwork(IOException error) {
+    /** {@code hasResponded} means that the endpoint is known to speak HTTP. */
+    static AttemptFailure fromNetwork(IOException error, boolean hasResponded) {
         for (Throwable t = error; t != null; t = t.getCause()) {
             if (t instanceof CertificateException) {
-                return permanent("cannot verify the server's certificate (" + t.getMessage() + "); check the CA file and the host name");
+                return permanent("cannot verify the server's certificate (" + verificationProblem(t) + "); check the CA file and the host name");
             }
             if (t instanceof ProtocolException) {
                 return permanent("the server does not speak HTTP/1.1; use its HTTP port, 50080 by default");
@@ -56,10 +63,47 @@ final class Failures {
         }
         boolean unsent = error instanceof ConnectException || error instanceof HttpConnectTimeoutException;
         var failure = unsent
-                ? new AttemptFailure(AttemptFailure.Kind.UNSENT, "cannot connect")
-                : new AttemptFailure(AttemptFailure.Kind.UNKNOWN, error.toString());
+                ? new AttemptFailure(AttemptFailure.Kind.UNSENT, connectProblem(error))
+                : new AttemptFailure(AttemptFailure.Kind.UNKNOWN, exchangeProblem(error, hasResponded));
         failure.initCause(error);
         return failure;
+    }
+
+    private static String connectProblem(IOException error) {
+        if (error instanceof HttpConnectTimeoutException) {
+            return "timed out while connecting; check the address and any firewall";
+        }
+        if (hasCause(error, UnresolvedAddressException.class) || hasCause(error, UnknownHostException.class)) {
+            return "cannot resolve the host name";
+        }
+        // The JDK retries a failed connect on the closed channel, which discards the system's error.
+        return "cannot connect: " + innermostMessage(error, "connection refused, or no route to the host");
+    }
+
+    private static String exchangeProblem(IOException error, boolean hasResponded) {
+        String summary = hasCause(error, SSLException.class) ? "TLS failed: " : "the connection broke: ";
+        String advice = hasResponded ? "" : "; check that this is the HTTP port, 50080 by default, and not the gRPC port";
+        return summary + innermostMessage(error, error.getClass().getSimpleName()) + advice;
+    }
+
+    private static String verificationProblem(Throwable error) {
+        String detail = innermostMessage(error, "no details");
+        if (hasCause(error, CertificateExpiredException.class)) {
+            return "it has expired; " + detail;
+        }
+        return hasCause(error, CertificateNotYetValidException.class) ? "it is not valid yet; " + detail : detail;
+    }
+
+    private static boolean hasCause(Throwable error, Class<? extends Throwable> type) {
+        return causes(error).anyMatch(type::isInstance);
+    }
+
+    private static String innermostMessage(Throwable error, String fallback) {
+        return causes(error).map(Throwable::getMessage).filter(Objects::nonNull).reduce(fallback, (outer, inner) -> inner);
+    }
+
+    private static Stream<Throwable> causes(Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause);
     }
 
     private static AttemptFailure foreign(int status, String body) {

@@ -69,7 +69,10 @@ public final class Lease implements Locker, AutoCloseable {
             state.check();
             delivery = state.close(released(state));
         }
-        session.cleanup.await(delivery, Cleanup.CLOSE_TIMEOUT);
+        DistlockException failure = session.cleanup.await(delivery, Cleanup.CLOSE_TIMEOUT);
+        if (failure != null) {
+            Log.warn("the release of " + state.subject() + " was not acknowledged: " + failure.getMessage(), null);
+        }
     }
 
     private static DistlockException released(LeaseState state) {

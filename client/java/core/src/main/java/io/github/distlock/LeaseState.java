@@ -247,13 +247,16 @@ final class LeaseState implements Renewer.Listener {
         if (ended != null) {
             return;
         }
-        if (session.now() >= warningTime()) {
-            warn();
+        try {
+            if (session.now() >= warningTime()) {
+                warn();
+            }
+            if (session.now() >= nextRenewal) {
+                renew();
+            }
+        } finally {
+            schedule(); // the deadline applies even if the JVM could not start a thread
         }
-        if (session.now() >= nextRenewal) {
-            renew();
-        }
-        schedule();
     }
 
     /** A pending attempt does not delay the next one, and still counts if it succeeds later. */

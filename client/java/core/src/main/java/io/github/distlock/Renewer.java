@@ -88,7 +88,7 @@ final class Renewer {
         requests.clear();
         issuer = null;
         shortestTtl = Long.MAX_VALUE;
-        attempt.response().whenCompleteAsync((body, failure) -> deliver(batch, attempt, body, failure), Threads.POOL);
+        attempt.response().whenCompleteAsync((body, failure) -> Threads.runLogged(() -> deliver(batch, attempt, body, failure)), Threads.POOL);
     }
 
     /**

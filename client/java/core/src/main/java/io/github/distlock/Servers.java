@@ -15,6 +15,8 @@ final class Servers {
     /** The longest attempt of a call that does not wait for a lock. */
     static final long ATTEMPT_TIMEOUT = TimeUnit.SECONDS.toNanos(5);
 
+    private static final long BRIEF_ATTEMPT = TimeUnit.SECONDS.toNanos(1);
+
     /** A cluster's identity. Lease IDs and tokens mean something else in any other cluster. */
     static final class Cluster {
         /** Empty until a response reports it. In-memory servers have none. */
@@ -46,6 +48,9 @@ final class Servers {
     private final Map<Endpoint, Long> lastSilence = new HashMap<>();
     private Cluster cluster = new Cluster();
     private int current;
+    /** When any server last responded, even with a refusal. */
+    private long lastResponse = -1;
+    private boolean outageReported;
 
     Servers(List<Endpoint> endpoints, LeaseClock clock, Runnable onClusterChange) {
         this.endpoints = endpoints;
@@ -80,7 +85,13 @@ final class Servers {
             attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNSENT, why));
             return attempt;
         }
-        Future<?> request = Threads.POOL.submit(() -> exchange(attempt, path, fields));
+        Future<?> request = Threads.POOL.submit(() -> {
+            try {
+                attempt.response.complete(exchange(attempt, path, fields));
+            } catch (Throwable t) { // even an Error must reach the caller, who would otherwise wait in vain
+                attempt.response.completeExceptionally(t);
+            }
+        });
         Future<?> timer = Threads.schedule(timeout, () -> {
             unanswered(attempt);
             attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "no response"));
@@ -97,13 +108,28 @@ final class Servers {
         if (lastSuccess.getOrDefault(attempt.endpoint, -1L) < attempt.sent) {
             lastSilence.put(attempt.endpoint, clock.now());
             attempt.endpoint.dropIdleConnections();
-            moveOn(attempt.endpoint, "no response");
+            // A call's last attempt may get only a moment, which says less than the endpoint's previous failure.
+            boolean brief = clock.now() - attempt.sent < BRIEF_ATTEMPT;
+            moveOn(attempt.endpoint, brief ? failures.getOrDefault(attempt.endpoint, "no response") : "no response");
         }
     }
 
     /** Reports whether the attempt's endpoint has fallen silent since it was sent, so that its connection may be dead. */
     synchronized boolean isSuspect(Attempt attempt) {
         return lastSilence.getOrDefault(attempt.endpoint, -1L) > attempt.sent;
+    }
+
+    synchronized boolean respondedSince(long time) {
+        return lastResponse >= time;
+    }
+
+    /** Returns true once per outage, provided that every endpoint has failed. */
+    synchronized boolean claimOutageWarning() {
+        if (outageReported || failures.size() < endpoints.size()) {
+            return false;
+        }
+        outageReported = true;
+        return true;
     }
 
     synchronized UnavailableException unavailable(String summary) {
@@ -120,23 +146,30 @@ final class Servers {
         return new LockLostException("lease", "expired", "", "a different cluster responded");
     }
 
-    private void exchange(Attempt attempt, String path, Map<String, ?> fields) {
+    private Json exchange(Attempt attempt, String path, Map<String, ?> fields) throws InterruptedException {
         try {
             Endpoint.Response response = attempt.endpoint.exchange(path, fields, attempt.cluster.id);
             succeeded(attempt.endpoint);
             observe(attempt.cluster, response.clusterId());
-            attempt.response.complete(response.body());
+            return response.body();
         } catch (AttemptFailure e) {
             observe(attempt.cluster, e.cluster);
             failed(attempt, e);
-            attempt.response.completeExceptionally(e);
-        } catch (InterruptedException | RuntimeException e) {
-            attempt.response.completeExceptionally(e);
+            throw e;
+        } catch (DistlockException e) {
+            responded(attempt.endpoint);
+            throw e;
         }
     }
 
-    private synchronized void succeeded(Endpoint endpoint) {
+    private synchronized void responded(Endpoint endpoint) {
         failures.remove(endpoint);
+        lastResponse = clock.now();
+        outageReported = false;
+    }
+
+    private synchronized void succeeded(Endpoint endpoint) {
+        responded(endpoint);
         lastSuccess.put(endpoint, clock.now());
     }
 

@@ -9,7 +9,8 @@
  * </pre>
  *
  * <p>Callers block in their own threads, while daemon threads renew and release. One monitor per client, its {@code Session},
- * guards the state of all leases and holds, and is never held during I/O or a callback.
+ * guards the state of all leases and holds, and is never held during I/O or a callback. The client also
+ * never logs or interrupts a thread under it, because both run the application's code.
  *
  * <p>The client cannot stop a thread that is paused between checking a lock and using it. Only a guard at the resource, such as
  * {@link io.github.distlock.JdbcGuard}, rejects that thread's write.
