@@ -2,49 +2,43 @@ package io.github.distlock.shedlock;
 
 import io.github.distlock.Hold;
 import io.github.distlock.LockLostException;
+import java.util.ArrayDeque;
+import java.util.Deque;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /** The hold of one run of a task, across extensions. It is current on the thread that locked it, until any thread unlocks it. */
 final class TaskHold {
     private static final System.Logger LOG = System.getLogger(DistlockProvider.class.getName());
-    private static final ThreadLocal<TaskHold> INNERMOST = new ThreadLocal<>();
+    /** Each thread's tasks, innermost first. */
+    private static final ThreadLocal<Deque<TaskHold>> TASKS = ThreadLocal.withInitial(ArrayDeque::new);
 
     final Hold hold;
-    private final @Nullable TaskHold outer;
     private final AtomicBoolean lossLogged = new AtomicBoolean();
     private volatile boolean finished;
+    private volatile boolean overdue;
 
-    private TaskHold(Hold hold, @Nullable TaskHold outer) {
+    private TaskHold(Hold hold) {
         this.hold = hold;
-        this.outer = outer;
     }
 
     @SuppressWarnings("FutureReturnValueIgnored")
     static TaskHold begin(Hold hold) {
-        var task = new TaskHold(hold, current());
-        INNERMOST.set(task);
+        var task = new TaskHold(hold);
+        TASKS.get().removeIf(earlier -> earlier.finished || earlier.overdue); // a caller may never unlock, and rely on lockAtMostFor
+        TASKS.get().push(task);
         hold.lost().thenAccept(task::logLoss);
         return task;
     }
 
-    /** Returns the thread's innermost running task, and forgets the finished ones. */
+    /** Returns the thread's innermost running task. */
     static @Nullable TaskHold current() {
-        TaskHold task = INNERMOST.get();
-        while (task != null && task.finished) {
-            task = task.outer;
-        }
-        if (task == null) {
-            INNERMOST.remove();
-        } else {
-            INNERMOST.set(task);
-        }
-        return task;
+        return TASKS.get().stream().filter(task -> !task.finished).findFirst().orElse(null);
     }
 
     void finish() {
         finished = true;
-        current();
+        TASKS.get().remove(this);
     }
 
     /** ShedLock has no way to report a loss, and an exception would hide the task's result. */
@@ -58,6 +52,7 @@ final class TaskHold {
 
     /** Logs after the release, because a logger may block. */
     void releaseOverdue() {
+        overdue = true;
         release();
         LOG.log(System.Logger.Level.WARNING, "released " + hold + ": its task has run for longer than lockAtMostFor");
     }
