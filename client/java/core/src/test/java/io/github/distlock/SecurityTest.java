@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -119,6 +120,18 @@ class SecurityTest {
             FakeServer.respond(exchange, current ? 200 : 401, current ? "{}" : "{'code': 16, 'reason': 'TOKEN_EXPIRED'}");
         }); var client = Distlock.builder(fake.url()).tokenFile(file).build()) {
             assertEquals(List.of(), client.holders("a"));
+        }
+    }
+
+    @Test
+    void failedReloadIsLogged() throws Exception {
+        Path file = write("vanishing", "first", "rw-------");
+        var credentials = new Credentials(file, null, null, null);
+        credentials.token();
+        Files.delete(file);
+        try (var log = new LogCapture()) {
+            assertEquals("first", credentials.token());
+            log.await("vanishing: no such file");
         }
     }
 

@@ -71,6 +71,17 @@ class DistlockRegistryTest {
     }
 
     @Test
+    void threadKeepsItsLockWhenTheClientIsClosed() throws Exception {
+        RegistryLock lock = registry.obtain("closing");
+        lock.lock();
+        client.close();
+        assertEquals(lock.hold().pass().token(), other.holders("spring/closing").get(0).token());
+        assertThrows(CannotAcquireLockException.class, registry.obtain("late")::lock);
+        lock.unlock();
+        assertEquals(List.of(), other.holders("spring/closing"));
+    }
+
+    @Test
     void onlyInterruptibleMethodsThrowOnInterrupt() {
         RegistryLock lock = registry.obtain("interrupt");
         Thread.currentThread().interrupt();

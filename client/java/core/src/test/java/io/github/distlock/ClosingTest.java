@@ -1,0 +1,152 @@
+package io.github.distlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.distlock.testing.HttpProxy;
+import io.github.distlock.testing.LogCapture;
+import io.github.distlock.testing.TestServer;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.function.Consumer;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+/** Tests that closing a client or lease frees no lock under running work. */
+class ClosingTest {
+    private static final Duration HOUR = Duration.ofHours(1);
+    private static final LockOptions OPTIONS = LockOptions.defaults().ttl(HOUR);
+    private static final LockOptions KEPT = OPTIONS.keepOnClose(true);
+
+    @AutoClose
+    private static final TestServer SERVER = new TestServer();
+
+    private final Suspension suspension = new Suspension();
+    @AutoClose
+    private final Distlock client = Distlock.builder(SERVER.url()).clock(suspension.clock).build();
+    @AutoClose
+    private final Distlock other = Distlock.builder(SERVER.url()).build();
+
+    @Test
+    void keptHoldsWorkAfterTheClientIsClosed() throws Exception {
+        Lease lease = client.lease(HOUR);
+        List<Hold> kept = List.of(client.acquire("kept/alone", KEPT), lease.acquire("kept/leased", KEPT));
+        List<Hold> plain = List.of(client.acquire("plain/alone", OPTIONS), lease.acquire("plain/leased", OPTIONS));
+        var closing = closeInBackground(Distlock::close);
+        for (Hold hold : plain) {
+            assertEquals("closed", hold.lost().get().lossCause());
+            other.acquire(hold.names(), OPTIONS);
+        }
+        assertEquals("CLOSED", assertThrows(DistlockException.class, () -> lease.acquire("late")).reason());
+        for (Hold hold : kept) {
+            hold.setMetadata(Map.of("state", "stopping"));
+            other.recall(other.holders(hold.names().get(0)).get(0), HOUR, "only a renewal reports this");
+        }
+        suspension.add(Duration.ofMinutes(1));
+        for (Hold hold : kept) {
+            hold.recalled().get();
+            hold.close();
+            other.acquire(hold.names(), OPTIONS);
+        }
+        closing.result();
+    }
+
+    @Test
+    void shutdownKeepsEveryHoldUntilClose() throws Exception {
+        Hold hold = client.acquire("shutdown", OPTIONS);
+        var waiter = new Background<>(() -> client.acquire("shutdown", OPTIONS));
+        var shutdown = closeInBackground(Distlock::shutdown);
+        assertEquals("CLOSED", assertInstanceOf(DistlockException.class, waiter.failure()).reason());
+        assertTrue(hold.isHeld());
+        assertEquals(hold.token(), other.holders("shutdown").get(0).token());
+        client.close();
+        assertFalse(hold.isHeld());
+        other.acquire("shutdown", OPTIONS);
+        shutdown.result();
+    }
+
+    @Test
+    void closedLeaseContinuesForItsKeptHold() throws Exception {
+        Lease lease = client.lease(HOUR);
+        Hold kept = lease.acquire("lease/kept", KEPT);
+        Hold plain = lease.acquire("lease/plain", OPTIONS);
+        lease.close();
+        assertFalse(plain.isHeld());
+        other.acquire("lease/plain", OPTIONS);
+        assertEquals("RELEASED", assertThrows(DistlockException.class, () -> lease.acquire("late")).reason());
+        assertTrue(kept.isHeld());
+        assertEquals(1, other.holders("lease/kept").size());
+        kept.close();
+        other.acquire("lease/kept", OPTIONS);
+    }
+
+    @Test
+    void closeStopsTheLeaderBeforeItFreesTheLock() throws Exception {
+        assertLeaderStopsFirst("leader/close", Distlock::close);
+    }
+
+    @Test
+    void shutdownStopsTheLeaderBeforeItFreesTheLock() throws Exception {
+        assertLeaderStopsFirst("leader/shutdown", Distlock::shutdown);
+    }
+
+    @Test
+    void failureOfAnInterruptedLeaderIsLogged() throws Exception {
+        Thread caller = Thread.currentThread();
+        try (var log = new LogCapture()) {
+            assertThrows(InterruptedException.class, () -> client.elect("failing", OPTIONS, hold -> {
+                caller.interrupt();
+                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+                throw new IOException();
+            }));
+            assertInstanceOf(IOException.class, log.await("\"failing\"").getThrown());
+        }
+    }
+
+    @Test
+    void refusedReleaseIsLogged() throws Exception {
+        try (var log = new LogCapture(); var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            proxy.script("release", HttpProxy.refuse(7, "PERMISSION_DENIED"));
+            node.acquire("refused", OPTIONS).close();
+            log.await("the release of lock \"refused\"");
+        }
+    }
+
+    private void assertLeaderStopsFirst(String name, Consumer<Distlock> close) throws Exception {
+        var leading = new CompletableFuture<Hold>();
+        var interrupted = new CountDownLatch(1);
+        var mayReturn = new CountDownLatch(1);
+        var election = new Background<>(() -> {
+            client.elect(name, OPTIONS, hold -> {
+                leading.complete(hold);
+                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+                interrupted.countDown();
+                mayReturn.await();
+            });
+            return null;
+        });
+        Hold hold = leading.get();
+        var closing = closeInBackground(close);
+        interrupted.await();
+        assertFalse(hold.isHeld()); // a leader that polls must stop too
+        assertFalse(other.tryAcquire(name, OPTIONS.maxWait(Duration.ofMillis(100))).isPresent());
+        mayReturn.countDown();
+        assertEquals("CLOSED", assertInstanceOf(DistlockException.class, election.failure()).reason());
+        other.acquire(name, OPTIONS);
+        closing.result();
+    }
+
+    private Background<Void> closeInBackground(Consumer<Distlock> close) {
+        return new Background<>(() -> {
+            close.accept(client);
+            return null;
+        });
+    }
+}

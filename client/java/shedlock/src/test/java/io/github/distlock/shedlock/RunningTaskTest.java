@@ -1,0 +1,109 @@
+package io.github.distlock.shedlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.distlock.Distlock;
+import io.github.distlock.Hold;
+import io.github.distlock.LockLostException;
+import io.github.distlock.LockOptions;
+import io.github.distlock.testing.LogCapture;
+import io.github.distlock.testing.TestServer;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockExtender;
+import net.javacrumbs.shedlock.core.LockingTaskExecutor;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Tests what a task sees while it runs. Each test has its own thread, because other tests leave locks behind on theirs. */
+@Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class RunningTaskTest {
+    private static final Duration DAY = Duration.ofDays(1);
+
+    @AutoClose
+    private static final TestServer SERVER = new TestServer();
+
+    @AutoClose
+    private final Distlock client = Distlock.builder(SERVER.url()).build();
+    @AutoClose
+    private final Distlock other = Distlock.builder(SERVER.url()).build();
+    private final DistlockProvider provider = new DistlockProvider(client, "", LockOptions.defaults().ttl(Duration.ofSeconds(6)));
+
+    @Test
+    void currentHoldFollowsNestingAndExtensions() throws Throwable {
+        run("outer", () -> {
+            Hold outer = DistlockProvider.currentHold();
+            assertEquals(other.holders("outer").get(0).token(), outer.pass().token());
+            run("inner", () -> {
+                LockExtender.extendActiveLock(DAY, Duration.ZERO);
+                assertEquals(List.of("inner"), DistlockProvider.currentHold().names());
+            });
+            assertSame(outer, DistlockProvider.currentHold());
+        });
+        assertThrows(IllegalStateException.class, DistlockProvider::currentHold);
+    }
+
+    @Test
+    void unlockOnAnotherThreadEndsTheCurrentHold() throws Exception {
+        SimpleLock lock = provider.lock(task("moved", DAY)).orElseThrow();
+        CompletableFuture.runAsync(lock::unlock).get();
+        assertThrows(IllegalStateException.class, DistlockProvider::currentHold);
+    }
+
+    @Test
+    void lossIsLoggedWhileTheTaskRuns() throws Throwable {
+        try (var log = new LogCapture()) {
+            run("broken", () -> {
+                other.recall(other.holders("broken").get(0), Duration.ZERO, "");
+                log.await("lock \"broken\" lost");
+                assertThrows(LockLostException.class, DistlockProvider.currentHold()::pass);
+            });
+        }
+    }
+
+    @Test
+    void taskKeepsItsLockWhenTheClientIsClosed() throws Throwable {
+        run("deployed", () -> {
+            client.close();
+            assertTrue(DistlockProvider.currentHold().isHeld());
+            assertFalse(other.holders("deployed").isEmpty());
+        });
+        assertEquals(List.of(), other.holders("deployed"));
+    }
+
+    @Test
+    void blockedLoggerDoesNotDelayAnExpiry() throws Exception {
+        var testEnded = new CompletableFuture<Void>();
+        try (var log = new LogCapture(testEnded::join)) {
+            for (String name : List.of("first", "second")) {
+                SimpleLock lock = provider.lock(task(name, Duration.ofMillis(1))).orElseThrow();
+                other.acquire(name);
+                log.await(name);
+                lock.unlock();
+            }
+        } finally {
+            testEnded.complete(null);
+        }
+    }
+
+    private void run(String name, LockingTaskExecutor.Task body) throws Throwable {
+        assertTrue(new DefaultLockingTaskExecutor(provider).executeWithLock(() -> {
+            body.call();
+            return true;
+        }, task(name, DAY)).wasExecuted());
+    }
+
+    private static LockConfiguration task(String name, Duration atMost) {
+        return new LockConfiguration(Instant.now(), name, atMost, Duration.ZERO);
+    }
+}
