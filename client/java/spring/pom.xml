@@ -7,10 +7,12 @@
     <version>${revision}</version>
   </parent>
   <artifactId>distlock-spring</artifactId>
-  <description>A Spring Integration lock registry that keeps its locks in distlock</description>
+  <description>Spring Boot auto-configuration for distlock, and a Spring Integration lock registry</description>
 
   <properties>
     <module.name>io.github.distlock.spring</module.name>
+    <boot.version>4.2.1</boot.version>
+    <integration.version>7.2.1</integration.version>
   </properties>
 
   <dependencies>
@@ -22,7 +24,46 @@
     <dependency>
       <groupId>org.springframework.integration</groupId>
       <artifactId>spring-integration-core</artifactId>
-      <version>7.2.0</version>
+      <version>${integration.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.distlock</groupId>
+      <artifactId>distlock-shedlock</artifactId>
+      <version>${revision}</version>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-autoconfigure</artifactId>
+      <version>${boot.version}</version>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-test</artifactId>
+      <version>${boot.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.assertj</groupId>
+      <artifactId>assertj-core</artifactId>
+      <version>3.27.7</version>
+      <scope>test</scope>
     </dependency>
   </dependencies>
+
+  <build>
+    <resources>
+      <resource>
+        <directory>src/main/resources</directory>
+      </resource>
+      <resource>
+        <directory>../../..</directory>
+        <targetPath>META-INF</targetPath>
+        <includes>
+          <include>LICENSE</include>
+        </includes>
+      </resource>
+    </resources>
+  </build>
 </project>

@@ -1,0 +1,51 @@
+package io.github.distlock.spring;
+
+import io.github.distlock.Distlock;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.bind.PropertySourcesPlaceholdersResolver;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
+import org.springframework.core.env.Environment;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
+
+/**
+ * The servers that an application names. Spring maps the command line's variables to properties too, so the addresses may be the gRPC
+ * addresses in DISTLOCK_ENDPOINTS instead of URLs.
+ */
+record Endpoints(String property, List<String> addresses, boolean fromVariable) {
+    private static final String URL = "distlock.url";
+    private static final String ENDPOINTS = "distlock.endpoints";
+
+    /** Searches the property sources by precedence, so that DISTLOCK_URL overrides a file, but not an argument or a test's property. */
+    static @Nullable Endpoints find(Environment environment) {
+        for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
+            var binder = new Binder(List.of(source), new PropertySourcesPlaceholdersResolver(environment));
+            for (String property : List.of(URL, ENDPOINTS)) {
+                var addresses = binder.bind(property, Bindable.listOf(String.class));
+                if (addresses.isBound()) {
+                    return new Endpoints(property, addresses.get(), source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource);
+                }
+            }
+        }
+        return null;
+    }
+
+    Distlock.Builder builder() {
+        boolean grpcAddresses = addresses.stream().noneMatch(address -> address.contains("://"));
+        boolean commandLineFormat = property.equals(URL) || grpcAddresses;
+        if (fromVariable && commandLineFormat) {
+            return Distlock.builderFromEnv();
+        }
+        if (addresses.isEmpty()) {
+            throw new IllegalArgumentException(property + " is empty; set it to the servers' URLs, such as http://localhost:50080");
+        }
+        try {
+            return Distlock.builder(addresses.toArray(String[]::new));
+        } catch (IllegalArgumentException e) {
+            throw new IllegalArgumentException(property + ": " + e.getMessage(), e);
+        }
+    }
+}
