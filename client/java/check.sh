@@ -1,10 +1,14 @@
 #!/bin/sh
-# Compiles the core with its static analysis, and runs its tests and the conformance suite.
+# Compiles all modules with their static analysis, and runs their fast tests and the conformance suite.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to put the conformance binary} binary=${2:?the distlock binary to test with}
 mkdir -p "$tools"
-mvn -B -ntp -Dstyle.color=never -Dbinary="$binary" -pl core test dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath
+# integration.sh runs the adapters' cases that wait for seconds. They are listed by name, because ShedLock's own cannot be tagged.
+fast='*Test,!DistlockProviderTest#fuzz*+*Crash+crashed*+shouldLockAtLeastFor+shouldBeAbleToExtend*+lockCanNotBe*'
+fast="$fast,!DistlockRegistryTest#partitioned*+*LostLock*+*AfterALoss,!AutoConfigurationTest#holdOutlives*"
+mvn -B -ntp -Dstyle.color=never -Dbinary="$binary" -Dtest="$fast" test \
+	dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath
 (cd ../.. && ${GO:-go} test -vet=off -c -o "$tools/conformance" ./client/conformance)
 
 # The suite starts about fifty JVMs. A class data archive, which works only with jars, halves the cost of each.
