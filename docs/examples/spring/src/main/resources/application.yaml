@@ -1,0 +1,9 @@
+distlock:
+  endpoints: http://localhost:50080 # list every member of a cluster, separated by commas
+  ttl: 10s # how long the lock outlives a crashed instance
+
+spring:
+  datasource:
+    url: ${JDBC_URL}
+  lifecycle:
+    timeout-per-shutdown-phase: 1m # how long a running task may continue after SIGTERM
