@@ -1,0 +1,89 @@
+//go:build java && linux
+
+// Package spring builds the manual's Java projects outside the checkout, and runs them against real servers.
+// client/java/integration.sh installs the artifacts first.
+package spring
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/porttest"
+	"github.com/distlock/distlock/internal/test/kit/process"
+)
+
+const docs = "../../../../../docs"
+
+func TestMain(m *testing.M) {
+	os.Setenv("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC") // saves CPU time at each start
+	process.Main(m, process.Suite{Ports: porttest.E2E})
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// documented returns the first code block in a page that has the given language and contains text.
+func documented(t *testing.T, page, language, text string) string {
+	t.Helper()
+	content, err := os.ReadFile(filepath.Join(docs, page))
+	check(t, err)
+	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)\n```").FindAllStringSubmatch(string(content), -1) {
+		if strings.Contains(block[1], text) {
+			return block[1]
+		}
+	}
+	t.Fatalf("%s has no %s block with %q", page, language, text)
+	return ""
+}
+
+// run runs a shell command in dir, and returns its output.
+func run(t *testing.T, dir, script string) string {
+	t.Helper()
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// buildExample builds a copy of the example with the documented command, and returns the path of its jar.
+// An empty boot version keeps the example's own.
+func buildExample(t *testing.T, boot string) string {
+	root := t.TempDir()
+	project := filepath.Join(root, "docs/examples/spring")
+	check(t, os.CopyFS(filepath.Join(project, "src"), os.DirFS(docs+"/examples/spring/src")))
+	pom, err := os.ReadFile(docs + "/examples/spring/pom.xml")
+	check(t, err)
+	if boot != "" {
+		pom = regexp.MustCompile(`(starter-parent</artifactId>\s*<version>)[^<]+`).ReplaceAll(pom, []byte("${1}"+boot))
+	}
+	check(t, os.WriteFile(filepath.Join(project, "pom.xml"), pom, 0o600))
+	build, _, _ := strings.Cut(documented(t, "examples/README.md", "sh", "report.jar"), "\n")
+	run(t, root, build)
+	return filepath.Join(project, "target/report.jar")
+}
+
+// TestJavaFirstProgram builds and runs the complete program in docs/java.md with that page's dependency.
+func TestJavaFirstProgram(t *testing.T) {
+	address, dir := process.FreeAddress(t), t.TempDir()
+	process.StartServer(t, "--in-memory", "--http-address", address)
+	t.Setenv("DISTLOCK_URL", "http://"+address)
+	pom := "<project><modelVersion>4.0.0</modelVersion><groupId>example</groupId><artifactId>first</artifactId><version>1</version>" +
+		"<dependencies>" + documented(t, "java.md", "xml", "distlock-client") + "</dependencies></project>"
+	check(t, os.WriteFile(filepath.Join(dir, "pom.xml"), []byte(pom), 0o600))
+	check(t, os.WriteFile(filepath.Join(dir, "Main.java"), []byte(documented(t, "java.md", "java Main.java", "main")), 0o600))
+	out := run(t, dir, "mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies; java -cp 'target/dependency/*' Main.java")
+	if want := "order token "; !strings.Contains(out, want) {
+		t.Errorf("output = %q, want %q", out, want)
+	}
+}
