@@ -88,7 +88,7 @@ func (d *deployment) kill(current task) task {
 		d.t.Fatal("the run ended before kill -9")
 	}
 	next := d.nextRun(current)
-	d.t.Logf("kill -9: token %d saved %d pages, and token %d took over", current.token, saved, next.token)
+	d.t.Logf("kill -9: token %d ended after page %d, and token %d took over", current.token, saved, next.token)
 	return next
 }
 
@@ -106,7 +106,7 @@ func (d *deployment) requireRejected(fault string, r task) {
 	if !strings.Contains(line, "stale") {
 		d.t.Fatalf("%s: the run ended with %q, want a rejected write", fault, line)
 	}
-	d.t.Logf("%s: rejected after %d pages: %s", fault, d.saved(r), line)
+	d.t.Logf("%s: rejected after page %d: %s", fault, d.saved(r), line)
 }
 
 // deployment is a cluster, a database and the application's instances.

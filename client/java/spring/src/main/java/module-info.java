@@ -8,7 +8,7 @@ open module io.github.distlock.spring {
     requires static spring.boot.autoconfigure;
     requires static spring.integration.core;
     requires static spring.tx;
-    requires spring.context;
+    requires transitive spring.context;
     requires spring.core;
 
     exports io.github.distlock.spring;
