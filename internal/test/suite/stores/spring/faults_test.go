@@ -74,7 +74,8 @@ func (d *deployment) terminate(current task) task {
 	check(d.t, current.on.Cmd.Process.Signal(syscall.SIGTERM))
 	current.on.Cmd.Wait()
 	d.requireComplete("SIGTERM", current)
-	if held := d.cluster.Leader().Must("lock", "ls", "--output", "json"); strings.Contains(held, strconv.Quote(fmt.Sprint(current.token))) {
+	held := d.cluster.Leader().Must("lock", "ls", "--output", "json")
+	if strings.Contains(held, fmt.Sprintf(`"token":%d,`, current.token)) {
 		d.t.Errorf("the instance exited without releasing token %d: %s", current.token, held)
 	}
 	d.startInstance()

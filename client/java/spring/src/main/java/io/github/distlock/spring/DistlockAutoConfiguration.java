@@ -23,7 +23,8 @@ public final class DistlockAutoConfiguration {
     @Bean(destroyMethod = "shutdown")
     @ConditionalOnMissingBean
     Distlock distlockClient(Environment environment) {
-        Distlock.Builder builder = Objects.requireNonNull(Endpoints.find(environment)).builder();
+        boolean requireTls = !environment.getProperty("distlock.tls", "").matches("(?i)|0|f|false");
+        Distlock.Builder builder = Objects.requireNonNull(Endpoints.find(environment)).builder(requireTls);
         return Binder.get(environment).bindOrCreate("distlock", ClientProperties.class).applyTo(builder).build();
     }
 

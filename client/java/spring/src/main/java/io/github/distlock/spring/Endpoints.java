@@ -33,7 +33,8 @@ record Endpoints(String property, List<String> addresses, boolean fromVariable) 
         return null;
     }
 
-    Distlock.Builder builder() {
+    /** Returns a builder for these servers. With {@code requireTls}, it rejects plain HTTP, as the client does for DISTLOCK_TLS. */
+    Distlock.Builder builder(boolean requireTls) {
         boolean grpcAddresses = addresses.stream().noneMatch(address -> address.contains("://"));
         boolean commandLineFormat = property.equals(URL) || grpcAddresses;
         if (fromVariable && commandLineFormat) {
@@ -41,6 +42,9 @@ record Endpoints(String property, List<String> addresses, boolean fromVariable) 
         }
         if (addresses.isEmpty()) {
             throw new IllegalArgumentException(property + " is empty; set it to the servers' URLs, such as http://localhost:50080");
+        }
+        if (requireTls && addresses.stream().anyMatch(address -> address.startsWith("http://"))) {
+            throw new IllegalArgumentException(property + ": distlock.tls or DISTLOCK_TLS is set; change every URL to https://");
         }
         try {
             return Distlock.builder(addresses.toArray(String[]::new));

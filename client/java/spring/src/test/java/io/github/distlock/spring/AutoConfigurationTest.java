@@ -90,6 +90,7 @@ class AutoConfigurationTest {
     @CsvSource(delimiter = '|', textBlock = """
             distlock.endpoints=                | distlock.endpoints is empty
             distlock.endpoints=localhost:50051 | distlock.endpoints:
+            distlock.tls=true                  | change every URL to https://
             distlock.tls-cert=client.pem       | must be set together
             distlock.token-file=missing        | cannot read missing
             distlock.ttl=10ms                  | distlock.ttl:
