@@ -6,7 +6,8 @@ tools=${1:?where to put the conformance binary} binary=${2:?the distlock binary 
 mkdir -p "$tools"
 # integration.sh runs the adapters' cases that wait for seconds. They are listed by name, because ShedLock's own cannot be tagged.
 fast='*Test,!DistlockProviderTest#fuzz*+*Crash+crashed*+shouldLockAtLeastFor+shouldBeAbleToExtend*+lockCanNotBe*'
-fast="$fast,!DistlockRegistryTest#partitioned*+interruptedTry*+*LostLock*+*AfterALoss,!AutoConfigurationTest#holdOutlives*"
+fast="$fast,!DistlockRegistryTest#partitioned*+interruptedTry*+*LostLock*+*AfterALoss+*ClientIsClosed"
+fast="$fast,!RunningTaskTest#lossIsLogged*+*ClientIsClosed,!AutoConfigurationTest#holdOutlives*"
 mvn -B -ntp -Dstyle.color=never -Dbinary="$binary" -Dtest="$fast" test \
 	dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath
 (cd ../.. && ${GO:-go} test -vet=off -c -o "$tools/conformance" ./client/conformance)
