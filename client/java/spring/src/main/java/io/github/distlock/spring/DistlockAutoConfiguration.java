@@ -1,7 +1,6 @@
 package io.github.distlock.spring;
 
 import io.github.distlock.Distlock;
-import java.util.Objects;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionOutcome;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -24,16 +23,16 @@ public final class DistlockAutoConfiguration {
     @ConditionalOnMissingBean
     Distlock distlockClient(Environment environment) {
         boolean requireTls = !environment.getProperty("distlock.tls", "").matches("(?i)|0|f|false");
-        Distlock.Builder builder = Objects.requireNonNull(Endpoints.find(environment)).builder(requireTls);
+        Distlock.Builder builder = Endpoints.find(environment).get(0).builder(requireTls);
         return Binder.get(environment).bindOrCreate("distlock", ClientProperties.class).applyTo(builder).build();
     }
 
-    /** ConditionalOnProperty would miss a YAML list. */
+    /** ConditionalOnProperty would miss a YAML list. A variable for other clients must not stop an application that has no use for ours. */
     static final class HasEndpoints extends SpringBootCondition {
         @Override
         public ConditionOutcome getMatchOutcome(ConditionContext context, AnnotatedTypeMetadata metadata) {
-            boolean found = Endpoints.find(context.getEnvironment()) != null;
-            return new ConditionOutcome(found, found ? "distlock.endpoints is set" : "distlock.endpoints is not set");
+            boolean found = Endpoints.find(context.getEnvironment()).stream().anyMatch(endpoints -> !endpoints.isForOtherClients());
+            return new ConditionOutcome(found, found ? "distlock.endpoints is set" : "neither distlock.endpoints nor DISTLOCK_URL names a URL");
         }
     }
 }

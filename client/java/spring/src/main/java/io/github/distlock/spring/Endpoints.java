@@ -1,8 +1,8 @@
 package io.github.distlock.spring;
 
 import io.github.distlock.Distlock;
+import java.util.ArrayList;
 import java.util.List;
-import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.bind.PropertySourcesPlaceholdersResolver;
@@ -19,18 +19,25 @@ record Endpoints(String property, List<String> addresses, boolean fromVariable) 
     private static final String URL = "distlock.url";
     private static final String ENDPOINTS = "distlock.endpoints";
 
-    /** Searches the property sources by precedence, so that DISTLOCK_URL overrides a file, but not an argument or a test's property. */
-    static @Nullable Endpoints find(Environment environment) {
+    /** Lists the settings by precedence, so that DISTLOCK_URL overrides a file, but not an argument or a test's property. */
+    static List<Endpoints> find(Environment environment) {
+        List<Endpoints> found = new ArrayList<>();
         for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
             var binder = new Binder(List.of(source), new PropertySourcesPlaceholdersResolver(environment));
             for (String property : List.of(URL, ENDPOINTS)) {
                 var addresses = binder.bind(property, Bindable.listOf(String.class));
                 if (addresses.isBound()) {
-                    return new Endpoints(property, addresses.get(), source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource);
+                    found.add(new Endpoints(property, addresses.get(), source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource));
                 }
             }
         }
-        return null;
+        return found;
+    }
+
+    /** Reports whether this is a variable that only the other clients can use, because its gRPC port implies no HTTP port. */
+    boolean isForOtherClients() {
+        return fromVariable && property.equals(ENDPOINTS)
+                && addresses.stream().anyMatch(address -> !address.contains("://") && !address.endsWith(":50051"));
     }
 
     /** Returns a builder for these servers. With {@code requireTls}, it rejects plain HTTP, as the client does for DISTLOCK_TLS. */

@@ -42,6 +42,13 @@ class AutoConfigurationTest {
     }
 
     @Test
+    void variableForOtherClientsCreatesNothing() {
+        var variables = new SystemEnvironmentPropertySource(VARIABLES, Map.of("DISTLOCK_ENDPOINTS", "locks:7000"));
+        unconfigured.withInitializer(context -> context.getEnvironment().getPropertySources().addLast(variables))
+                .run(context -> assertThat(context).hasNotFailed().doesNotHaveBean(Distlock.class));
+    }
+
+    @Test
     void createsAllBeansFromAList() {
         unconfigured.withPropertyValues("distlock.endpoints[0]=" + SERVER.url(), "distlock.owner=shop", "distlock.tls-ca=").run(context -> {
             assertThat(context).hasSingleBean(Distlock.class).hasSingleBean(LockProvider.class).hasSingleBean(LockRegistry.class);
@@ -106,8 +113,8 @@ class AutoConfigurationTest {
         sources.addLast(new MapPropertySource("file", Map.of("distlock.endpoints", "http://file")));
         Map<String, Object> variables = Map.of("DISTLOCK_ENDPOINTS", "a:50051", "DISTLOCK_URL", "http://a,http://b");
         sources.replace(VARIABLES, new SystemEnvironmentPropertySource(VARIABLES, variables));
-        assertThat(Endpoints.find(environment).addresses()).containsExactly("http://a", "http://b");
+        assertThat(Endpoints.find(environment).get(0).addresses()).containsExactly("http://a", "http://b");
         sources.addFirst(new MapPropertySource("arguments", Map.of("distlock.endpoints", "http://argument")));
-        assertThat(Endpoints.find(environment).addresses()).containsExactly("http://argument");
+        assertThat(Endpoints.find(environment).get(0).addresses()).containsExactly("http://argument");
     }
 }
