@@ -3,12 +3,15 @@ package kubeboot
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"time"
 )
 
@@ -19,7 +22,7 @@ type API struct {
 	Client         *http.Client
 }
 
-const serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount/"
+const serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 // InCluster returns a client that uses the pod's service account.
 func InCluster() (*API, error) {
@@ -27,19 +30,28 @@ func InCluster() (*API, error) {
 	if host == "" {
 		return nil, errors.New("KUBERNETES_SERVICE_HOST is not set: run this command in a pod")
 	}
-	namespace, err := os.ReadFile(serviceAccountDir + "namespace")
+	return newAPI(net.JoinHostPort(host, os.Getenv("KUBERNETES_SERVICE_PORT")), serviceAccountDir)
+}
+
+// newAPI returns a client of the API server at address, with the service account's files in dir.
+func newAPI(address, dir string) (*API, error) {
+	namespace, err := os.ReadFile(filepath.Join(dir, "namespace"))
 	if err != nil {
 		return nil, err
 	}
-	ca, err := os.ReadFile(serviceAccountDir + "ca.crt")
+	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
 	if err != nil {
 		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(ca) {
+		return nil, fmt.Errorf("%s has no certificate: check the ConfigMap kube-root-ca.crt", filepath.Join(dir, "ca.crt"))
 	}
 	return &API{
-		URL:       "https://" + net.JoinHostPort(host, os.Getenv("KUBERNETES_SERVICE_PORT")),
+		URL:       "https://" + address,
 		Namespace: string(namespace),
-		Token:     func() ([]byte, error) { return os.ReadFile(serviceAccountDir + "token") },
-		Client:    &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: tlsConfig(host, ca)}},
+		Token:     func() ([]byte, error) { return os.ReadFile(filepath.Join(dir, "token")) },
+		Client:    &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}},
 	}, nil
 }
 
