@@ -1,9 +1,11 @@
 package issuers
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -26,13 +28,38 @@ const (
 
 // discovery is one OIDC discovery of an issuer's keys.
 type discovery struct {
-	issuer string
-	token  string // the bearer token for the issuer's own host, or ""
-	client *http.Client
+	issuer       string
+	base         string // the URL above the discovery document: the issuer, or its API server
+	viaAPIServer bool
+	token        string // the bearer token for the host of base, or ""
+	client       *http.Client
 }
 
-// fetchKeys fetches an issuer's keys. It rereads the CA and token files, because they rotate.
+// otherIssuerError reports a discovery document that describes another issuer.
+type otherIssuerError struct{ issuer string }
+
+func (e *otherIssuerError) Error() string {
+	return fmt.Sprintf("the discovery document is for the issuer %.200q: write exactly that in the issuers file", e.issuer)
+}
+
+// fetchKeys fetches an issuer's keys. If the API server reports that the issuer is not its own, the
+// issuer is asked instead, without the cluster's CA and token. Other failures of the API server do
+// not lead there, because a cluster's issuer can be named after a domain that a stranger owns.
 func fetchKeys(ctx context.Context, o origin, cfg *Config) (*keySet, error) {
+	keys, err := discover(ctx, o, cfg)
+	_, isOther := errors.AsType[*otherIssuerError](err)
+	if o.apiServer == "" || !isOther {
+		return keys, err
+	}
+	keys, issuerErr := discover(ctx, origin{url: o.url}, cfg)
+	if issuerErr != nil {
+		return nil, fmt.Errorf("%s: %w (the configured issuer failed too: %w)", o.apiServer, err, issuerErr)
+	}
+	return keys, nil
+}
+
+// discover runs one discovery. It rereads the CA and token files, because they rotate.
+func discover(ctx context.Context, o origin, cfg *Config) (*keySet, error) {
 	d, err := newDiscovery(o, cfg.Dial)
 	if err != nil {
 		return nil, err
@@ -62,7 +89,8 @@ func newDiscovery(o origin, dial func(context.Context, string, string) (net.Conn
 	if err != nil {
 		return nil, err
 	}
-	d := &discovery{issuer: o.url, client: &http.Client{
+	base := strings.TrimSuffix(cmp.Or(o.apiServer, o.url), "/")
+	d := &discovery{issuer: o.url, base: base, viaAPIServer: o.apiServer != "", client: &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: dial, MaxResponseHeaderBytes: 64 << 10,
 			TLSClientConfig: &tls.Config{RootCAs: material.Roots, MinVersion: tls.VersionTLS12},
@@ -78,8 +106,7 @@ func newDiscovery(o origin, dial func(context.Context, string, string) (net.Conn
 
 // keysAddress returns the address of the issuer's JWKS.
 func (d *discovery) keysAddress(ctx context.Context) (string, error) {
-	base := strings.TrimSuffix(d.issuer, "/")
-	text, err := d.get(ctx, base+discoveryPath)
+	text, err := d.get(ctx, d.base+discoveryPath)
 	if err != nil {
 		return "", err
 	}
@@ -90,22 +117,24 @@ func (d *discovery) keysAddress(ctx context.Context) (string, error) {
 	err = json.Unmarshal(text, &document)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%s is not a discovery document: %w", base+discoveryPath, err)
+		return "", fmt.Errorf("%s is not a discovery document: %w", d.base+discoveryPath, err)
 	case document.Issuer != d.issuer:
-		return "", fmt.Errorf("the discovery document is for the issuer %.200q: write exactly that in the issuers file", document.Issuer)
+		return "", &otherIssuerError{document.Issuer}
+	case d.viaAPIServer: // pods may be unable to reach its jwks_uri, as on EKS
+		return d.base + kubernetesKeysPath, nil
 	case !isHTTPS(document.Keys):
 		return "", fmt.Errorf("the discovery document's jwks_uri must be an https:// URL, got %.200q", document.Keys)
 	}
 	// Kubernetes names the API server's external address, which also demands the token. The token
 	// is not meant for any address that a document names, but the issuer serves the same keys.
-	if d.token != "" && !d.isIssuerHost(document.Keys) && strings.HasSuffix(document.Keys, kubernetesKeysPath) {
-		return base + kubernetesKeysPath, nil
+	if d.token != "" && !d.isBaseHost(document.Keys) && strings.HasSuffix(document.Keys, kubernetesKeysPath) {
+		return d.base + kubernetesKeysPath, nil
 	}
 	return document.Keys, nil
 }
 
-// isIssuerHost reports whether an address has the issuer's host and port.
-func (d *discovery) isIssuerHost(address string) bool {
+// isBaseHost reports whether an address has the host and port of the discovery document.
+func (d *discovery) isBaseHost(address string) bool {
 	hostOf := func(address string) string {
 		u, err := url.Parse(address)
 		if err != nil {
@@ -113,7 +142,7 @@ func (d *discovery) isIssuerHost(address string) bool {
 		}
 		return strings.TrimSuffix(u.Host, ":443")
 	}
-	return hostOf(address) == hostOf(d.issuer)
+	return hostOf(address) == hostOf(d.base)
 }
 
 func (d *discovery) get(ctx context.Context, address string) ([]byte, error) {
@@ -121,7 +150,7 @@ func (d *discovery) get(ctx context.Context, address string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.token != "" && d.isIssuerHost(address) {
+	if d.token != "" && d.isBaseHost(address) {
 		req.Header.Set("Authorization", "Bearer "+d.token)
 	}
 	resp, err := d.client.Do(req)
@@ -145,7 +174,7 @@ func (d *discovery) get(ctx context.Context, address string) ([]byte, error) {
 func statusAdvice(status int) string {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
-		return "; check token-file, which is sent only to the issuer's own host"
+		return "; check token-file, which is sent only to the issuer's own host, or to kubernetes-api"
 	case status/100 == 3:
 		return "; redirects are not followed, so set keys to a JWKS file"
 	}

@@ -77,3 +77,67 @@ func TestDiscoveryVerifiesTheIssuersCertificate(t *testing.T) {
 		}
 	})
 }
+
+// TestKeysFromTheKubernetesAPI uses an API server whose document names keys at the issuer, as on AKS.
+func TestKeysFromTheKubernetesAPI(t *testing.T) {
+	for _, c := range []struct {
+		name, document string // ISSUER stands for the configured issuer; "" is an outage
+		troubles       []string
+		wantDialed     bool
+	}{
+		{name: "the cluster's issuer", document: `{"issuer": "ISSUER", "jwks_uri": "ISSUER/keys"}`},
+		{name: "an outage", troubles: []string{"HTTP status 503"}},
+		// The issuer is asked, but the cluster's CA does not vouch for it.
+		{name: "another issuer", document: `{"issuer": "https://own.test"}`, troubles: []string{`"https://own.test"`, "certificate"}, wantDialed: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				api, issuer := jwttest.Start(t), jwttest.Start(t)
+				token := api.Token("server", inADay())
+				api.Intercept(func(w http.ResponseWriter, r *http.Request) {
+					switch {
+					case c.document == "":
+						jwttest.Down(w, r)
+					case r.Header.Get("Authorization") != "Bearer "+token:
+						w.WriteHeader(http.StatusUnauthorized)
+					case r.URL.Path == discoveryPath:
+						fmt.Fprint(w, strings.ReplaceAll(c.document, "ISSUER", issuer.URL))
+					case r.URL.Path == kubernetesKeysPath:
+						fmt.Fprint(w, jwttest.JWKS(t, issuer.Key))
+					}
+				})
+				issuer.Write("token", token)
+				issuer.Trust(fmt.Sprintf("ca: ca.crt, token-file: token, kubernetes-api: %q", api.URL+"/"))
+				s := run(t, issuer.File)
+				trouble := s.Status()[0].Trouble
+				if c.troubles == nil {
+					expect(t, s, "a pod's token", issuer.Token("pod", inADay()), accepted)
+				}
+				for _, want := range c.troubles {
+					if !strings.Contains(trouble, want) {
+						t.Errorf("trouble = %q, want %q", trouble, want)
+					}
+				}
+				if dialed := strings.Contains(trouble, issuer.URL+discoveryPath); dialed != c.wantDialed {
+					t.Errorf("trouble = %q, want a request to the issuer: %v", trouble, c.wantDialed)
+				}
+				if got := issuer.Requests(); len(got) > 0 {
+					t.Errorf("the issuer got the authorization headers %q, want no request", got)
+				}
+			})
+		})
+	}
+}
+
+func TestKubernetesAPIMistakes(t *testing.T) {
+	for fields, want := range map[string]string{
+		"kubernetes-api: 'http://api.test'":                   "kubernetes-api must be an https:// URL",
+		"kubernetes-api: 'https://api.test?a'":                "kubernetes-api must be an https:// URL",
+		"kubernetes-api: 'https://api.test', keys: keys.json": "cannot be combined",
+	} {
+		_, err := parseEntries([]byte("issuers: [{name: a, issuer: 'https://a.test', audience: a, "+fields+"}]"), ".")
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: error = %v, want %q", fields, err, want)
+		}
+	}
+}

@@ -26,6 +26,7 @@ type origin struct {
 	url               string // the iss claim
 	keysFile          string // "" for discovery
 	caFile, tokenFile string // for discovery; optional
+	apiServer         string // the Kubernetes API server that has the keys; optional
 }
 
 func (o origin) discovers() bool { return o.keysFile == "" }
@@ -103,20 +104,21 @@ func parseEntries(text []byte, dir string) (entries []entry, err error) {
 
 func parseEntry(n *yaml.Node, dir string) (entry, error) {
 	e := entry{line: n.Line}
-	nodes, err := yamlfile.Fields(n, "an issuer", "name", "issuer", "audience", "keys", "ca", "token-file")
+	nodes, err := yamlfile.Fields(n, "an issuer", "name", "issuer", "audience", "keys", "ca", "token-file", "kubernetes-api")
 	if err != nil {
 		return e, err
 	}
 	for _, field := range []struct {
-		key    string
-		to     *string
-		isFile bool // files are optional, and the rest is required
+		key              string
+		to               *string
+		optional, isFile bool
 	}{
-		{"name", &e.name, false}, {"issuer", &e.url, false}, {"audience", &e.audience, false},
-		{"keys", &e.keysFile, true}, {"ca", &e.caFile, true}, {"token-file", &e.tokenFile, true},
+		{"name", &e.name, false, false}, {"issuer", &e.url, false, false}, {"audience", &e.audience, false, false},
+		{"keys", &e.keysFile, true, true}, {"ca", &e.caFile, true, true}, {"token-file", &e.tokenFile, true, true},
+		{"kubernetes-api", &e.apiServer, true, false},
 	} {
 		node := nodes[field.key]
-		if node == nil && field.isFile {
+		if node == nil && field.optional {
 			continue
 		}
 		if node == nil {
@@ -138,16 +140,24 @@ func parseEntry(n *yaml.Node, dir string) (entry, error) {
 
 func (e entry) check(n *yaml.Node) error {
 	configuresDiscovery := e.caFile != "" || e.tokenFile != ""
-	discoverable := isHTTPS(e.url) && !strings.ContainsAny(e.url, "?#")
 	switch {
 	case !auth.IsName(e.name):
 		return yamlfile.Wrong(n, "an issuer's name must be 1 to 128 letters, digits, '-', '_' and '.', got %.200q", e.name)
 	case !e.discovers() && configuresDiscovery:
 		return yamlfile.Wrong(n, "ca and token-file apply only to discovery: remove them, or remove keys")
-	case e.discovers() && !discoverable:
+	case !e.discovers() && e.apiServer != "":
+		return yamlfile.Wrong(n, "keys and kubernetes-api cannot be combined: remove one of them")
+	case e.apiServer != "" && !isBaseURL(e.apiServer):
+		return yamlfile.Wrong(n, "kubernetes-api must be an https:// URL without a query or password, such as https://kubernetes.default.svc")
+	case e.discovers() && !isBaseURL(e.url):
 		return yamlfile.Wrong(n, "discovery needs an https:// issuer without a query or password: correct it, or set keys to a JWKS file")
 	}
 	return nil
+}
+
+// isBaseURL reports whether a path can be appended to an HTTPS address.
+func isBaseURL(address string) bool {
+	return isHTTPS(address) && !strings.ContainsAny(address, "?#")
 }
 
 func isHTTPS(address string) bool {
