@@ -15,7 +15,7 @@ import (
 type file struct {
 	name  string // a relative path with slashes
 	mode  fs.FileMode
-	owner int // user and group ID
+	owner int // the user ID; the group is always root
 	data  []byte
 }
 
@@ -37,7 +37,7 @@ func tarOf(files []file, date time.Time) ([]byte, error) {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
 	for _, f := range files {
-		header := &tar.Header{Name: f.name, Mode: int64(f.mode.Perm()), Uid: f.owner, Gid: f.owner, Size: int64(len(f.data)), ModTime: date}
+		header := &tar.Header{Name: f.name, Mode: int64(f.mode.Perm()), Uid: f.owner, Size: int64(len(f.data)), ModTime: date}
 		if f.mode.IsDir() {
 			header.Name, header.Typeflag = f.name+"/", tar.TypeDir
 		}

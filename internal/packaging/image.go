@@ -87,14 +87,16 @@ func (b *builder) rootFileSystem(arch string) (v1.Layer, error) {
 		return nil, err
 	}
 	var files []file
-	for _, dir := range []string{"etc", "usr", "usr/bin", "usr/share", "usr/share/doc", "usr/share/doc/distlock", "var", "var/lib"} {
+	for _, dir := range []string{"etc", "etc/ssl", "etc/ssl/certs", "usr", "usr/bin", "usr/share", "usr/share/doc", "usr/share/doc/distlock", "var", "var/lib"} {
 		files = append(files, file{name: dir, mode: fs.ModeDir | 0o755})
 	}
 	files = append(files,
 		file{name: "etc/group", mode: 0o644, data: fmt.Appendf(nil, "root:x:0:\ndistlock:x:%d:\n", imageUser)},
 		file{name: "etc/passwd", mode: 0o644, data: fmt.Appendf(nil, "root:x:0:0::/:\ndistlock:x:%d:%[1]d::/:\n", imageUser)},
+		file{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: rootCertificates()},
 		file{name: "usr/bin/distlock", mode: 0o755, data: binary},
-		file{name: dataDir[1:], mode: fs.ModeDir | 0o700, owner: imageUser}) // a new volume inherits the owner
+		// A new volume inherits this owner and mode. Runtimes put a user that the image does not list into the group root.
+		file{name: dataDir[1:], mode: fs.ModeDir | 0o770, owner: imageUser})
 	for _, f := range notices {
 		f.name = "usr/share/doc/distlock/" + f.name
 		files = append(files, f)

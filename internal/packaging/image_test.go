@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,6 +23,12 @@ import (
 // only a static binary can start.
 func TestImageRuns(t *testing.T) {
 	t.Parallel()
+	t.Run("as its own user", func(t *testing.T) { testImageRuns(t, "") })
+	t.Run("as an arbitrary user", func(t *testing.T) { testImageRuns(t, "1000620000:0") })
+}
+
+// testImageRuns runs the image as runAs, or else as its own user.
+func testImageRuns(t *testing.T, runAs string) {
 	image := must(tarball.ImageFromPath(must(filepath.Glob(filepath.Join(built.out, "*.image.tar")))[0], nil))
 	check(t, validate.Image(image))
 	config := must(image.ConfigFile()).Config
@@ -38,6 +45,12 @@ func TestImageRuns(t *testing.T) {
 	user := &syscall.Credential{}
 	if must(fmt.Sscanf(config.User, "%d:%d", &user.Uid, &user.Gid)); user.Uid == 0 || user.Gid == 0 {
 		t.Fatalf("the image runs as %s", config.User)
+	}
+	if runAs != "" {
+		must(fmt.Sscanf(runAs, "%d:%d", &user.Uid, &user.Gid))
+	}
+	if roots := must(os.ReadFile(m.path("/etc/ssl/certs/ca-certificates.crt"))); !bytes.Equal(roots, rootCertificates()) {
+		t.Error("the image lacks the root certificates")
 	}
 	command := func(args ...string) *exec.Cmd {
 		cmd := m.command(args...)
