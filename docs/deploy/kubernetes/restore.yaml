@@ -4,29 +4,35 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: distlock-restore
+  labels:
+    app.kubernetes.io/instance: distlock
+    app.kubernetes.io/name: distlock-restore
+    sidecar.istio.io/inject: "false"
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   # distlock reads DISTLOCK_ variables as flags, and Service links would have that prefix.
   enableServiceLinks: false
   securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
     fsGroup: 65532
     fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: {type: RuntimeDefault}
+    runAsGroup: 65532
+    runAsNonRoot: true
+    runAsUser: 65532
+    seccompProfile:
+      type: RuntimeDefault
   containers:
     - name: restore
       image: "ghcr.io/distlock/distlock:VERSION"
       securityContext:
         allowPrivilegeEscalation: false
+        capabilities:
+          drop:
+          - ALL
         readOnlyRootFilesystem: true
-        capabilities: {drop: [ALL]}
       resources:
-        requests:
-          cpu: 100m
-          memory: 256Mi
+        requests: {cpu: "0", memory: "0"}
+        limits: {cpu: "0", memory: "0"}
       args: [cluster, restore, "-", --data-dir=/var/lib/distlock, --node-id=distlock-0, --force]
       stdin: true
       stdinOnce: true

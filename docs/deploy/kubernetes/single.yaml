@@ -51,8 +51,8 @@ kind: Service
 metadata:
   name: distlock
   labels:
+    app.kubernetes.io/instance: distlock
     app.kubernetes.io/name: distlock
-    app.kubernetes.io/instance: "distlock"
 spec:
   type: ClusterIP
   selector:
@@ -79,8 +79,8 @@ spec:
     app.kubernetes.io/instance: "distlock"
   ports:
     - {name: grpc, port: 50051, targetPort: grpc}
-    - {name: peer, port: 50052, targetPort: peer}
-    - {name: metrics, port: 50081, targetPort: metrics}
+    - {name: peer, port: 50052, targetPort: peer, appProtocol: tls}
+    - {name: metrics, port: 50081, targetPort: metrics, appProtocol: http}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -105,20 +105,21 @@ spec:
   template:
     metadata:
       labels:
+        app.kubernetes.io/instance: distlock
         app.kubernetes.io/name: distlock
-        app.kubernetes.io/instance: "distlock"
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
       # distlock reads DISTLOCK_ variables as flags, and Service links would have that prefix.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -140,8 +141,10 @@ spec:
           image: "ghcr.io/distlock/distlock:VERSION"
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           resources:
             requests:
               cpu: 100m
@@ -214,7 +217,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: distlock-bootstrap-19b16da1
+  name: distlock-bootstrap-29d35222
   labels:
     app.kubernetes.io/name: distlock
     app.kubernetes.io/instance: "distlock"
@@ -224,31 +227,34 @@ spec:
   template:
     metadata:
       labels:
+        app.kubernetes.io/instance: distlock
         app.kubernetes.io/name: distlock-bootstrap
-        app.kubernetes.io/instance: "distlock"
+        sidecar.istio.io/inject: "false"
     spec:
       restartPolicy: OnFailure
       serviceAccountName: distlock-bootstrap
       # distlock reads DISTLOCK_ variables as flags, and Service links would have that prefix.
       enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: bootstrap
           image: "ghcr.io/distlock/distlock:VERSION"
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           resources:
-            requests:
-              cpu: 100m
-              memory: 256Mi
+            requests: {cpu: "0", memory: "0"}
+            limits: {cpu: "0", memory: "0"}
           args:
             - kubernetes-bootstrap
             - "distlock"

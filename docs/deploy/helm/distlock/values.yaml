@@ -7,6 +7,7 @@ fullnameOverride: ""
 # at the chart's appVersion, or between releases the image that make image builds.
 image: ""
 imagePullSecrets: []
+imagePullPolicy: ""
 
 # The number of members: 1, 3 or 5.
 members: 3
@@ -24,6 +25,16 @@ forceRevision: 0
 service:
   type: ClusterIP
   annotations: {}
+  labels: {}
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  externalTrafficPolicy: ""
+  ipFamilyPolicy: ""
+  # Under TLS, both ports declare https. Some gateways need other names, such as {grpc: HTTP2, http: HTTPS}.
+  appProtocols: {}
+
+# The cluster's DNS domain, so that the HTTP port accepts the Service's full name.
+clusterDomain: cluster.local
 
 # The Secret with peer-ca.crt, and POD.crt and POD.key for each pod. The default is NAME-peers.
 peerSecret: ""
@@ -41,6 +52,7 @@ workloadIdentity:
   # The principals that may do everything, such as cert:ops. For other rules, use settings.policy instead.
   operators: []
   # The cluster's issuer, as shown by kubectl get --raw /.well-known/openid-configuration.
+  # Its keys come from the API server, so pods need not reach this address.
   issuer: https://kubernetes.default.svc.cluster.local
   audience: distlock
 
@@ -62,3 +74,64 @@ resources:
 antiAffinity: required
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+topologySpreadConstraints: []
+# nodeAffinity applies to all pods, and the rest to the members. podAntiAffinity replaces the rules of antiAffinity.
+affinity: {}
+
+# Labels for all objects and pods, but not for the volume claims.
+commonLabels: {}
+# Labels and annotations for the members.
+podLabels: {}
+podAnnotations: {}
+statefulSetAnnotations: {}
+
+# The pods of the bootstrap Job and of a restore.
+jobs:
+  # By default they reserve nothing and have no limits, so that they fit into a quota that the members fill.
+  # Set this if a LimitRange demands a minimum. A restore needs about as much memory as a member.
+  resources: {}
+  # They have the label sidecar.istio.io/inject: "false", because a sidecar would keep them from finishing.
+  podLabels: {}
+  podAnnotations: {}
+
+# All pods meet the restricted Pod Security Standard, with a read-only root file system, and with 65532 as
+# runAsUser, runAsGroup and fsGroup. Each key here replaces one of these defaults. If you change runAsUser
+# after the installation, change fsGroup too, so that Kubernetes gives the new user access to the data.
+podSecurityContext: {}
+containerSecurityContext: {}
+# true omits the three IDs, because OpenShift assigns its own.
+openshift: false
+
+# The members' service account, which needs no permissions. The default is the namespace's, or NAME with create.
+serviceAccount:
+  create: false
+  name: ""
+  annotations: {}
+
+# Additions to the members' pods, such as GOMEMLIMIT or a volume for the audit log.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# Name resolution for all pods.
+dnsConfig: {}
+hostAliases: []
+
+# Keeps node drains from evicting more than one member at a time.
+podDisruptionBudget:
+  enabled: true
+
+# Admits only members to the peer port. clients and metrics list who may use the other ports, in the
+# format of a NetworkPolicy's from. An empty list admits everyone.
+networkPolicy:
+  enabled: false
+  clients: []
+  metrics: []
+
+# A ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # More fields for its endpoint, such as interval. Under TLS, set tlsConfig with ca and serverName.
+  endpoint: {}

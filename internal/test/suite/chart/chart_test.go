@@ -206,9 +206,11 @@ bindings:
   - {role: namespace-team-b, principals: ["jwt:k8s:system:serviceaccount:team-b:*"]}
   - {role: operator, principals: ["cert:ops"]}`,
 	})
-	// Another issuer must not get the pod's API token.
+	// The pod's API token goes to the API server, whatever the issuer is called.
 	render(t, chart, tls+"workloadIdentity: {enabled: true, issuer: 'https://kubernetes.default.svc.example.org'}").check(t, fields{
-		sources + ".1": "", files + "policy.yaml": "roles: {}\nbindings: []",
+		files + "issuers.yaml": "token-file: token\n    kubernetes-api: https://kubernetes.default.svc\n",
+		files + "policy.yaml":  "roles: {}\nbindings: []",
+		sources:                "serviceAccountToken",
 	})
 	for values, want := range map[string]string{
 		"workloadIdentity: {enabled: true}":                                                                        "needs settings.tls-cert",
@@ -252,6 +254,10 @@ func TestMistakesAreRejected(t *testing.T) {
 		{"locks", "settings: {policy: /etc/distlock/files/policy.yaml}", "set filesSecret"},
 		{"locks", "settings: {tls-client-auth: require}", "rejects the kubelet's probes"},
 		{"locks", "settings: {tls-cert: server.crt}", "set settings.tls-client-ca"},
+		{"locks", "podLabels: {app.kubernetes.io/name: a}", "podLabels must not set app.kubernetes.io/name"},
+		{"locks", "commonLabels: {app.kubernetes.io/instance: a}", "commonLabels must not set app.kubernetes.io/instance"},
+		{"locks", "jobs: {podLabels: {app.kubernetes.io/name: distlock}}", "jobs.podLabels must not set"},
+		{"locks", "podAnnotations: {scrape: true}", "'/podAnnotations/scrape': got boolean, want string"},
 		{"my.locks", "", "the release name cannot name a Service"},
 	} {
 		_, err := template(chart, c.release, c.values)

@@ -31,6 +31,8 @@ func TestCluster(t *testing.T) {
 		"total loss and restore":    testTotalLossAndRestore,
 		"plain manifests":           testPlainManifests,
 		"TLS and policy":            testTLSAndPolicy,
+		"quota and arbitrary user":  testQuotaAndArbitraryUser,
+		"released chart":            testReleasedChart,
 		"earlier chart":             testEarlierChart,
 		"earlier chart, total loss": testEarlierChartAfterTotalLoss,
 	} {

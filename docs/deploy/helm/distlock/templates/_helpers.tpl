@@ -14,6 +14,26 @@ app.kubernetes.io/name: distlock
 app.kubernetes.io/instance: {{ include "distlock.fullname" . | quote }}
 {{- end }}
 
+{{/* distlock.objectLabels labels the objects. Selectors and claim templates must not use it. */}}
+{{- define "distlock.objectLabels" -}}
+{{ include "distlock.labels" . }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* distlock.override takes a list of maps, and returns their keys as YAML. The last value wins, and null removes a key. */}}
+{{- define "distlock.override" }}
+  {{- $result := dict }}
+  {{- range . }}
+    {{- range $key, $value := . }}
+      {{- $_ := set $result $key $value }}
+      {{- if kindIs "invalid" $value }}{{ $_ = unset $result $key }}{{ end }}
+    {{- end }}
+  {{- end }}
+  {{- toYaml $result }}
+{{- end }}
+
 {{- define "distlock.image" -}}
 {{- $repository := eq .Chart.AppVersion "0.0.0-dev" | ternary "distlock" "ghcr.io/distlock/distlock" -}}
 {{ .Values.image | default (printf "%s:%s" $repository .Chart.AppVersion) | quote }}
@@ -38,51 +58,11 @@ StatefulSet that has either flag: it had join=true, or predates the bootstrap Jo
 {{- end }}
 
 {{/*
-distlock.issuerIsAPIServer is not empty if discovery needs the cluster's CA and an API token. Other
-issuers, such as those of managed clusters, must not get that token.
+distlock.issuerIsAPIServer is not empty if the issuer is the API server's own address. The issuers
+file then omits kubernetes-api, which older images reject.
 */}}
 {{- define "distlock.issuerIsAPIServer" }}
   {{- if regexMatch "^https://kubernetes[.]default([.]svc([.]cluster[.]local)?)?(:443)?/?$" (include "distlock.issuer" .) }}true{{ end }}
-{{- end }}
-
-{{/* distlock.podSettings has the fields that all pods share. */}}
-{{- define "distlock.podSettings" -}}
-# distlock reads DISTLOCK_ variables as flags, and Service links would have that prefix.
-enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
-{{- with .Values.nodeSelector }}
-nodeSelector:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with .Values.tolerations }}
-tolerations:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- with .Values.imagePullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - name: {{ quote . }}
-  {{- end }}
-{{- end }}
-{{- end }}
-
-{{/* distlock.containerSettings has the fields that all containers share. */}}
-{{- define "distlock.containerSettings" -}}
-image: {{ include "distlock.image" . }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
-{{- with .Values.resources }}
-resources:
-  {{- toYaml . | nindent 2 }}
-{{- end }}
 {{- end }}
 
 {{/* distlock.check rejects the mistakes that values.schema.json cannot explain. */}}
@@ -94,6 +74,11 @@ resources:
   {{- range list "address" "advertise-address" "config" "data-dir" "http-address" "in-memory" "initial-cluster" "join" "learner" "metrics-address" "node-id" "peer-address" "peer-ca" "peer-cert" "peer-key" "peer-listen" "port" }}
     {{- if hasKey $settings . }}
       {{- fail (printf "settings.%s conflicts with the flags that the chart sets: remove it" .) }}
+    {{- end }}
+  {{- end }}
+  {{- range $value, $labels := dict "commonLabels" .Values.commonLabels "podLabels" .Values.podLabels "jobs.podLabels" (.Values.jobs | default dict).podLabels }}
+    {{- range keys (pick ($labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance") }}
+      {{- fail (printf "%s must not set %s, because the chart selects its pods by that label: remove it" $value .) }}
     {{- end }}
   {{- end }}
   {{- range $flag, $value := $settings }}

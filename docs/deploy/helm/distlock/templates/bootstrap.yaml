@@ -5,16 +5,14 @@
   {{- $members = append $members (printf "%s-%d=%s-%d.%s-members.$(POD_NAMESPACE).svc:50052" $name . $name . $name) }}
 {{- end -}}
 metadata:
-  labels:
-    app.kubernetes.io/name: distlock-bootstrap
-    app.kubernetes.io/instance: {{ quote $name }}
+  {{- include "distlock.jobMetadata" (list . "distlock-bootstrap") | nindent 2 }}
 spec:
   restartPolicy: OnFailure
   serviceAccountName: {{ $name }}-bootstrap
-  {{- include "distlock.podSettings" . | nindent 2 }}
+  {{- include "distlock.jobPodSettings" . | nindent 2 }}
   containers:
     - name: bootstrap
-      {{- include "distlock.containerSettings" . | nindent 6 }}
+      {{- include "distlock.jobContainerSettings" . | nindent 6 }}
       args:
         - kubernetes-bootstrap
         - {{ quote $name }}
@@ -34,14 +32,14 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}-bootstrap
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}-bootstrap
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-bootstrap], verbs: [get, create, patch]}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ quote $name }}], verbs: [get]}
@@ -51,7 +49,7 @@ kind: RoleBinding
 metadata:
   name: {{ $name }}-bootstrap
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-bootstrap}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-bootstrap}
@@ -63,7 +61,7 @@ kind: Job
 metadata:
   name: {{ printf "%s-bootstrap" $name | trunc 54 }}-{{ sha256sum $pod | trunc 8 }}
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 spec:
   # The Job must not give up while the pods may still form a cluster.
   backoffLimit: 1000000

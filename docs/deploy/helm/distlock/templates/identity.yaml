@@ -15,16 +15,17 @@ kind: ConfigMap
 metadata:
   name: {{ include "distlock.fullname" . }}-identity
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 data:
   issuers.yaml: |
     issuers:
       - name: k8s
         issuer: {{ include "distlock.issuer" . | quote }}
         audience: {{ $identity.audience | default "distlock" | quote }}
-        {{- if include "distlock.issuerIsAPIServer" . }}
         ca: ca.crt
         token-file: token
+        {{- if not (include "distlock.issuerIsAPIServer" .) }}
+        kubernetes-api: https://kubernetes.default.svc
         {{- end }}
   {{- if not (hasKey $settings "policy") }}
   {{- /* The final / and : keep the namespace team apart from team-b. */}}

@@ -5,13 +5,14 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ $name }}-restore
+  {{- include "distlock.jobMetadata" (list . "distlock-restore") | nindent 2 }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
-  {{- include "distlock.podSettings" . | nindent 2 }}
+  {{- include "distlock.jobPodSettings" . | nindent 2 }}
   containers:
     - name: restore
-      {{- include "distlock.containerSettings" . | nindent 6 }}
+      {{- include "distlock.jobContainerSettings" . | nindent 6 }}
       args: [cluster, restore, "-", --data-dir=/var/lib/distlock, --node-id={{ $name }}-0, --force]
       stdin: true
       stdinOnce: true

@@ -1,11 +1,14 @@
-{{- $service := .Values.service | default dict -}}
+{{- $service := .Values.service | default dict }}
+{{- /* Without appProtocol, a service mesh takes the names grpc and http to mean plaintext. */}}
+{{- $secure := ternary "https" "" (hasKey (.Values.settings | default dict) "tls-cert") }}
+{{- $protocols := $service.appProtocols | default dict -}}
 # Clients and joining pods connect to this Service, which routes only to ready pods.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "distlock.fullname" . }}
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.override" (list .Values.commonLabels $service.labels (include "distlock.labels" . | fromYaml)) | nindent 4 }}
   {{- with $service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -14,11 +17,16 @@ spec:
   {{- with $service.type }}
   type: {{ . }}
   {{- end }}
+  {{- range $field := list "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" "ipFamilyPolicy" }}
+  {{- with get $service $field }}
+  {{- toYaml (dict $field .) | nindent 2 }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "distlock.labels" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 50051, targetPort: grpc}
-    - {name: http, port: 50080, targetPort: http}
+    - {name: grpc, port: 50051, targetPort: grpc{{ with $protocols.grpc | default $secure }}, appProtocol: {{ quote . }}{{ end }}}
+    - {name: http, port: 50080, targetPort: http{{ with $protocols.http | default $secure }}, appProtocol: {{ quote . }}{{ end }}}
 ---
 # This Service gives each pod a stable DNS name.
 apiVersion: v1
@@ -26,7 +34,7 @@ kind: Service
 metadata:
   name: {{ include "distlock.fullname" . }}-members
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
 spec:
   clusterIP: None
   # No pod is ready before there is a leader, and the election needs these names.
@@ -34,6 +42,6 @@ spec:
   selector:
     {{- include "distlock.labels" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 50051, targetPort: grpc}
-    - {name: peer, port: 50052, targetPort: peer}
-    - {name: metrics, port: 50081, targetPort: metrics}
+    - {name: grpc, port: 50051, targetPort: grpc{{ with $secure }}, appProtocol: {{ . }}{{ end }}}
+    - {name: peer, port: 50052, targetPort: peer, appProtocol: tls}
+    - {name: metrics, port: 50081, targetPort: metrics, appProtocol: {{ $secure | default "http" }}}

@@ -6,6 +6,7 @@
 {{- $domain := printf "%s-members.$(POD_NAMESPACE).svc" $name }}
 {{- $joinOnly := include "distlock.joinOnly" . }}
 {{- $identity := (.Values.workloadIdentity | default dict).enabled }}
+{{- $affinity := .Values.affinity | default dict }}
 {{- $tls := hasKey $settings "tls-cert" }}
 {{- $scheme := ternary "HTTPS" "HTTP" $tls -}}
 apiVersion: apps/v1
@@ -13,9 +14,9 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels:
-    {{- include "distlock.labels" . | nindent 4 }}
+    {{- include "distlock.objectLabels" . | nindent 4 }}
   annotations:
-    distlock/chart: {{ .Chart.Name }}
+    {{- include "distlock.override" (list .Values.statefulSetAnnotations (dict "distlock/chart" .Chart.Name)) | nindent 4 }}
 spec:
   replicas: {{ if .Values.restore }}0{{ else }}{{ .Values.members }}{{ end }}
   serviceName: {{ $name }}-members
@@ -29,12 +30,27 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "distlock.labels" . | nindent 8 }}
+        {{- include "distlock.override" (list .Values.commonLabels .Values.podLabels (include "distlock.labels" . | fromYaml)) | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
+      {{- with include "distlock.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
       {{- include "distlock.podSettings" . | nindent 6 }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       affinity:
+        {{- with $affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (hasKey $affinity "podAntiAffinity") }}
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -52,15 +68,20 @@ spec:
                   matchLabels:
                     {{- include "distlock.labels" $ | nindent 20 }}
             {{- end }}
+        {{- end }}
       containers:
         - name: distlock
           {{- include "distlock.containerSettings" . | nindent 10 }}
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           args:
             - serve
             - --data-dir=/var/lib/distlock
             - --port=50051
             - --http-address=:50080
-            - --http-host={{ $name }},{{ $name }}.$(POD_NAMESPACE),{{ $name }}.$(POD_NAMESPACE).svc,{{ $name }}.$(POD_NAMESPACE).svc.cluster.local
+            - --http-host={{ $name }},{{ $name }}.$(POD_NAMESPACE),{{ $name }}.$(POD_NAMESPACE).svc,{{ $name }}.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain | default "cluster.local" }}
             - --metrics-address=:50081
             - --node-id=$(POD_NAME)
             - --advertise-address=$(POD_NAME).{{ $domain }}:50051
@@ -98,6 +119,9 @@ spec:
             - name: DISTLOCK_TLS_CA
               value: {{ get $settings "tls-client-ca" | quote }}
             {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: grpc, containerPort: 50051}
             - {name: peer, containerPort: 50052}
@@ -132,6 +156,9 @@ spec:
             {{- if $identity }}
             - {name: identity, mountPath: /etc/distlock/identity, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       # 288 is mode 0440: the server rejects world-readable keys, and reads these through fsGroup.
       volumes:
         - name: peers
@@ -146,10 +173,11 @@ spec:
             defaultMode: 288
             sources:
               - configMap: {name: {{ $name }}-identity}
-              {{- if include "distlock.issuerIsAPIServer" . }}
               - configMap: {name: kube-root-ca.crt}
               - serviceAccountToken: {path: token}
-              {{- end }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
