@@ -75,6 +75,7 @@ antiAffinity: required
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# A constraint without a labelSelector selects the members.
 topologySpreadConstraints: []
 # nodeAffinity applies to all pods, and the rest to the members. podAntiAffinity replaces the rules of antiAffinity.
 affinity: {}

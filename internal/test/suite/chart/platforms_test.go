@@ -93,7 +93,7 @@ func TestOptionalValuesReachTheManifests(t *testing.T) {
 		"Job spec.template.metadata.labels":         "team:7 tier:job]",
 		pod + "serviceAccountName":                  "locks",
 		pod + "affinity.podAntiAffinity":            "kubernetes.io/hostname",
-		pod + "topologySpreadConstraints.0":         "rack",
+		pod + "topologySpreadConstraints.0":         "name:distlock]] maxSkew:1 topologyKey:rack",
 		pod + "volumes.1.name":                      "audit",
 		container + "args":                          ".svc.corp.test ",
 		container + "env.3.name":                    "GOMEMLIMIT",

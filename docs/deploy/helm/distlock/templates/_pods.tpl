@@ -59,8 +59,8 @@ affinity:
 {{- end }}
 
 {{/*
-distlock.jobContainerSettings has the fields of the bootstrap and restore containers. The members
-are admitted first and wait for the Job, so under a quota that they fill, any request would deadlock.
+distlock.jobContainerSettings has the fields of the bootstrap and restore containers. The Job and
+the members wait for each other, so under a quota that the members fill, any request would deadlock.
 A quota rejects a missing amount, but accepts 0. A limit of 0 means no limit.
 */}}
 {{- define "distlock.jobContainerSettings" -}}

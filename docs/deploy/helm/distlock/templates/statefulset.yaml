@@ -44,7 +44,10 @@ spec:
       {{- include "distlock.podSettings" . | nindent 6 }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
-        {{- toYaml . | nindent 8 }}
+        {{- $members := dict "labelSelector" (dict "matchLabels" (include "distlock.labels" $ | fromYaml)) }}
+        {{- range . }}
+        - {{ include "distlock.override" (list $members .) | indent 10 | trim }}
+        {{- end }}
       {{- end }}
       affinity:
         {{- with $affinity }}
