@@ -76,7 +76,8 @@ file then omits kubernetes-api, which older images reject.
       {{- fail (printf "settings.%s conflicts with the flags that the chart sets: remove it" .) }}
     {{- end }}
   {{- end }}
-  {{- range $value, $labels := dict "commonLabels" .Values.commonLabels "podLabels" .Values.podLabels "jobs.podLabels" (.Values.jobs | default dict).podLabels }}
+  {{- $jobs := .Values.jobs | default dict }}
+  {{- range $value, $labels := dict "commonLabels" .Values.commonLabels "podLabels" .Values.podLabels "jobs.podLabels" $jobs.podLabels }}
     {{- range keys (pick ($labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance") }}
       {{- fail (printf "%s must not set %s, because the chart selects its pods by that label: remove it" $value .) }}
     {{- end }}

@@ -4,6 +4,7 @@
 {{- $name := include "distlock.fullname" . }}
 {{- $settings := .Values.settings | default dict }}
 {{- $domain := printf "%s-members.$(POD_NAMESPACE).svc" $name }}
+{{- $clusterDomain := .Values.clusterDomain | default "cluster.local" }}
 {{- $joinOnly := include "distlock.joinOnly" . }}
 {{- $identity := (.Values.workloadIdentity | default dict).enabled }}
 {{- $affinity := .Values.affinity | default dict }}
@@ -84,7 +85,7 @@ spec:
             - --data-dir=/var/lib/distlock
             - --port=50051
             - --http-address=:50080
-            - --http-host={{ $name }},{{ $name }}.$(POD_NAMESPACE),{{ $name }}.$(POD_NAMESPACE).svc,{{ $name }}.$(POD_NAMESPACE).svc.{{ .Values.clusterDomain | default "cluster.local" }}
+            - --http-host={{ $name }},{{ $name }}.$(POD_NAMESPACE),{{ $name }}.$(POD_NAMESPACE).svc,{{ $name }}.$(POD_NAMESPACE).svc.{{ $clusterDomain }}
             - --metrics-address=:50081
             - --node-id=$(POD_NAME)
             - --advertise-address=$(POD_NAME).{{ $domain }}:50051
