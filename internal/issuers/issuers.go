@@ -78,6 +78,19 @@ func (s *Set) Reload() error {
 	}
 	s.current.Store(next)
 	signal(s.reloaded)
+	for _, i := range next.issuers {
+		if !i.source.discovers() {
+			i.source.keys.Load().logSkipped(s.cfg.Logger, i.source.url, previous.keysOf(i.source.url))
+		}
+	}
+	return nil
+}
+
+// keysOf returns the keys of the issuer with the given iss claim, or nil.
+func (t *trusted) keysOf(url string) *keySet {
+	if i := t.find(url); i != nil {
+		return i.source.keys.Load()
+	}
 	return nil
 }
 

@@ -1,34 +1,39 @@
 package issuers
 
 import (
-	"crypto/ecdsa"
-	"crypto/ed25519"
-	"crypto/rsa"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/go-jose/go-jose/v4"
+	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/userfile"
 )
 
-const (
-	maxKeys                = 256
-	minRSABits, maxRSABits = 2048, 8192
-)
+const maxKeys = 256
 
 // keySet holds an issuer's public signing keys. It is immutable, and a nil *keySet is empty.
 type keySet struct {
-	keys []jose.JSONWebKey
-	hash [sha256.Size]byte // of the document
+	keys    []jose.JSONWebKey
+	skipped []skippedKey
+	hash    [sha256.Size]byte // of the document
+}
+
+// skippedKey is a published key that cannot verify JWTs.
+type skippedKey struct {
+	id     string
+	name   string // the quoted ID, or else the key's position
+	reason string
 }
 
 // parseKeys parses a JWKS. It skips keys that it cannot use, because an issuer may also publish
 // encryption keys and new key types.
 func parseKeys(text []byte) (*keySet, error) {
-	var document struct{ Keys []json.RawMessage }
+	var document struct{ Keys []any }
 	if err := json.Unmarshal(userfile.Unmarked(text), &document); err != nil {
 		return nil, errors.New(`it is not a JWKS: expected JSON such as {"keys": [...]}`)
 	}
@@ -36,30 +41,68 @@ func parseKeys(text []byte) (*keySet, error) {
 		return nil, fmt.Errorf("it has %d keys, and at most %d are allowed", len(document.Keys), maxKeys)
 	}
 	set := &keySet{hash: sha256.Sum256(text)}
-	for _, raw := range document.Keys {
-		var key jose.JSONWebKey
-		err := key.UnmarshalJSON(raw)
-		if err == nil && isSigningKey(key) {
-			set.keys = append(set.keys, key)
+	for i, entry := range document.Keys {
+		fields, _ := entry.(map[string]any)
+		if err := set.add(fields); err != nil {
+			skipped := skippedKey{id: jwk(fields).text("kid"), name: fmt.Sprintf("number %d", i+1), reason: err.Error()}
+			if skipped.id != "" {
+				skipped.name = fmt.Sprintf("%.200q", skipped.id)
+			}
+			set.skipped = append(set.skipped, skipped)
 		}
 	}
 	if len(set.keys) == 0 {
-		return nil, fmt.Errorf("it has no public signing key: expected ECDSA, Ed25519, or RSA with %d to %d bits", minRSABits, maxRSABits)
+		return nil, fmt.Errorf("it has no public signing key%s", listSkipped(set.skipped))
 	}
 	return set, nil
 }
 
-func isSigningKey(key jose.JSONWebKey) bool {
-	if key.Use != "" && key.Use != "sig" {
-		return false
+// add adds a key, or returns the reason to skip it.
+func (s *keySet) add(published jwk) error {
+	key, err := published.signingKey()
+	if err != nil {
+		return err
 	}
-	switch k := key.Key.(type) {
-	case *rsa.PublicKey:
-		return minRSABits <= k.N.BitLen() && k.N.BitLen() <= maxRSABits
-	case *ecdsa.PublicKey, ed25519.PublicKey:
-		return true
+	if slices.ContainsFunc(s.keys, func(other jose.JSONWebKey) bool { return other.KeyID == key.KeyID }) {
+		return errors.New("its kid does not distinguish it from an earlier key")
 	}
-	return false // including symmetric and private keys
+	s.keys = append(s.keys, key)
+	return nil
+}
+
+// listSkipped formats the keys for the end of an error message.
+func listSkipped(keys []skippedKey) string {
+	const maxListed = 10
+	var list strings.Builder
+	for _, key := range keys[:min(len(keys), maxListed)] {
+		fmt.Fprintf(&list, "; skipped key %s because %s", key.name, key.reason)
+	}
+	if len(keys) > maxListed {
+		fmt.Fprintf(&list, "; skipped %d more", len(keys)-maxListed)
+	}
+	return list.String()
+}
+
+// logSkipped logs the skipped keys, except those that the issuer's previous set skipped too.
+func (s *keySet) logSkipped(logger *zap.Logger, issuer string, previous *keySet) {
+	for _, key := range s.skipped {
+		if previous == nil || !slices.Contains(previous.skipped, key) {
+			logger.Warn("skipped one of an issuer's keys", zap.String("issuer", issuer), zap.String("key", strings.Trim(key.name, `"`)), zap.String("reason", key.reason))
+		}
+	}
+}
+
+// whySkipped returns the reason why the key with an ID was skipped, or "".
+func (s *keySet) whySkipped(id string) string {
+	if s == nil || id == "" {
+		return ""
+	}
+	for _, key := range s.skipped {
+		if key.id == id {
+			return key.reason
+		}
+	}
+	return ""
 }
 
 func (s *keySet) len() int {

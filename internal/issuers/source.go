@@ -103,6 +103,9 @@ func (s *keySource) refresh(ctx context.Context, cfg *Config) error {
 	}
 	s.mu.Unlock()
 
+	if changed {
+		keys.logSkipped(cfg.Logger, s.url, old)
+	}
 	switch {
 	case err != nil && !wasFailing:
 		cfg.Logger.Warn("failed to fetch an issuer's keys; retrying, and still using any previous keys",

@@ -124,6 +124,9 @@ func (i *issuer) checkSignature(token *jwt.JSONWebToken, keys *keySet) *auth.Aut
 	key := keys.find(header.KeyID)
 	if key == nil {
 		if i.source.confirmMissing(header.KeyID) {
+			if why := keys.whySkipped(header.KeyID); why != "" {
+				return i.reject("key", "this server skipped that key of issuer %s because %s", i.name, why)
+			}
 			return i.reject("key", "its key ID is not among the keys of issuer %s; request a new token", i.name)
 		}
 		rejection := i.reject("key", "this server has not yet been able to fetch its key from issuer %s; retry", i.name)
