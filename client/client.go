@@ -118,6 +118,7 @@ func WithDialOptions(opts ...grpc.DialOption) Option {
 //   - half of a lease's TTL has passed without a successful renewal;
 //   - a lock is near its maximum hold time (see AtMost);
 //   - a different cluster responds than before;
+//   - the client's JWT is about to expire (see ErrTokenExpiring);
 //   - New uses DefaultEndpoint, although DISTLOCK_ENDPOINTS names another server;
 //   - no server has responded for a second, or none is listening at the client's
 //     first call. This warning is not repeated until a server has responded.
@@ -147,7 +148,7 @@ func WithUnary() Option { return func(c *Client) { c.conns.unary = true } }
 // If Token is set, that hold is near its maximum hold time, and Err is ErrNearlyOverdue.
 // Otherwise, if LeaseID is set, that lease has not been renewed for half its TTL. If LeaseID
 // is 0, Err is a *ClusterError (a different cluster is responding), is ErrEndpointsIgnored,
-// or matches ErrUnavailable (a call is still looking for a server).
+// matches ErrTokenExpiring, or matches ErrUnavailable (a call is still looking for a server).
 type Warning struct {
 	LeaseID  uint64
 	Names    []string // the hold's locks, or all that this client holds under the lease
@@ -233,6 +234,9 @@ func New(endpoints []string, opts ...Option) (*Client, error) {
 	}
 	c.renewal.group.Go(c.renewal.run)
 	c.conns.group.Go(c.conns.watchLiveness)
+	if c.conns.token != nil {
+		c.conns.group.Go(c.conns.maintainToken)
+	}
 	return c, nil
 }
 

@@ -35,7 +35,7 @@ type connections struct {
 	dialOptions     []grpc.DialOption
 	tls             *tls.Config
 	tlsFiles        *TLSFiles
-	token           *tokenFile // nil for none
+	token           *bearerToken // nil for none
 	callTimeout     time.Duration
 	noServerTimeout time.Duration // 0 for none
 	unary           bool

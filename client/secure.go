@@ -7,15 +7,12 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
-	"sync"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distlock/distlock/internal/tlsfiles"
-	"github.com/distlock/distlock/internal/userfile"
 )
 
 // TLSFiles names the PEM files to use for TLS. The client rereads them for each connection,
@@ -30,14 +27,6 @@ type TLSFiles struct {
 // WithTLSFiles makes the client connect over TLS using the given files. New fails if it
 // cannot read them.
 func WithTLSFiles(f TLSFiles) Option { return func(c *Client) { c.conns.tlsFiles = &f } }
-
-// WithTokenFile makes the client authenticate with the bearer token in file, which must not
-// be readable by other users unless it holds a JWT. The client rereads the file when it
-// changes, and sends the token only over TLS or to a server on the same machine. New fails
-// if it cannot read the file.
-func WithTokenFile(file string) Option {
-	return func(c *Client) { c.conns.token = &tokenFile{file: file} }
-}
 
 func (f *TLSFiles) config() (*tls.Config, error) {
 	m, err := tlsfiles.Files{Cert: f.Cert, Key: f.Key, CA: f.CA}.Read()
@@ -81,6 +70,9 @@ func (cs *connections) loadCredentials() error {
 			return invalidFile("tls", err)
 		}
 		cs.lastTLS.Store(cfg)
+	}
+	if cs.token != nil && cs.token.source != nil {
+		return cs.fetchToken()
 	}
 	if cs.token != nil {
 		if _, err := cs.token.read(); err != nil {
@@ -140,89 +132,4 @@ func isLocalAddr(a net.Addr) bool {
 		return true
 	}
 	return false
-}
-
-// tokenFile adds the bearer token from a file to each call.
-type tokenFile struct {
-	file string
-
-	mu    sync.Mutex
-	seen  fs.FileInfo // the file's state when it was last read
-	value string      // the authorization header's value
-}
-
-// errPlaintextToken is returned instead of sending a token over an insecure connection.
-var errPlaintextToken = invalid("token_file", "refusing to send the token to a remote server without TLS; enable TLS")
-
-// GetRequestMetadata implements credentials.PerRPCCredentials.
-func (t *tokenFile) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	info, _ := credentials.RequestInfoFromContext(ctx)
-	switch auth := info.AuthInfo.(type) {
-	case credentials.TLSInfo:
-	case plaintextInfo:
-		if !auth.local {
-			return nil, errPlaintextToken
-		}
-	default:
-		return nil, errPlaintextToken
-	}
-	value, err := t.read()
-	if err != nil {
-		return nil, invalid("token_file", err.Error())
-	}
-	return map[string]string{"authorization": value}, nil
-}
-
-// RequireTransportSecurity implements credentials.PerRPCCredentials.
-// GetRequestMetadata enforces TLS itself, so that it can exempt servers on this machine.
-func (t *tokenFile) RequireTransportSecurity() bool { return false }
-
-// latest returns the most recently read header value, or "" if there is no token.
-func (t *tokenFile) latest() string {
-	if t == nil {
-		return ""
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.value
-}
-
-// replaced reports whether the file's token differs from before.
-func (t *tokenFile) replaced(before string) bool {
-	if t == nil {
-		return false
-	}
-	now, err := t.read()
-	return err == nil && now != before
-}
-
-// read returns the header value. While the file is unreadable, for example because it is
-// being replaced, it returns the previous value.
-func (t *tokenFile) read() (string, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if err := t.refresh(); err != nil && t.value == "" {
-		return "", err
-	}
-	return t.value, nil
-}
-
-// refresh reads the file if it has changed. The caller must hold t.mu.
-func (t *tokenFile) refresh() error {
-	info, err := os.Stat(t.file)
-	if err != nil && userfile.HasToken(t.file) { // the error would reveal it
-		return errors.New("got a token instead of a path; put the token in a file")
-	}
-	if err != nil {
-		return err
-	}
-	if s := t.seen; s != nil && os.SameFile(s, info) && s.ModTime().Equal(info.ModTime()) && s.Size() == info.Size() && s.Mode() == info.Mode() {
-		return nil
-	}
-	token, err := userfile.ReadToken(t.file)
-	if err != nil {
-		return err
-	}
-	t.seen, t.value = info, "Bearer "+token
-	return nil
 }
