@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -46,20 +45,21 @@ stores the paths of the certificates and the token file, not their contents.`,
 			if exists && !replace {
 				return cmdline.Usage("context %q already exists; use --replace to overwrite it", args[0])
 			}
-			check, err := a.client(endpoints) // reads the files, but does not connect
+			if err := a.checkTokenFlags(); err != nil {
+				return err
+			}
+			offline := a
+			offline.githubAudience = ""             // the context may be for later jobs
+			check, err := offline.client(endpoints) // reads the files, but does not connect
 			if err != nil {
 				return err
 			}
 			check.Close()
-			c := contexts.Context{Name: args[0], Endpoints: endpoints, TLS: a.tls, CA: a.files.CA, Cert: a.files.Cert, Key: a.files.Key, TokenFile: a.tokenFile}
-			for _, path := range c.Paths() {
-				if *path == "" {
-					continue
-				}
-				if *path, err = filepath.Abs(*path); err != nil {
-					return err
-				}
+			c, err := a.asContext(endpoints)
+			if err != nil {
+				return err
 			}
+			c.Name = args[0]
 			if exists {
 				err = replaceContext(c, cmd.Flags())
 			} else {

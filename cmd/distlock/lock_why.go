@@ -186,7 +186,7 @@ func lockCommandLine(verb, name string, token fence.Token, flags []string) strin
 // connectionFlags returns the connection flags on the command line, which a suggested command
 // needs to reach the same cluster.
 func (r *remote) connectionFlags() (args []string) {
-	for _, name := range []string{"context", "endpoints", "tls", "tls-ca", "tls-cert", "tls-key", "token-file"} {
+	for _, name := range []string{"context", "endpoints", "tls", "tls-ca", "tls-cert", "tls-key", "token-file", "github-audience"} {
 		flag := r.flags.Lookup(name)
 		switch {
 		case cmdline.SourceOf(flag) != cmdline.FromFlag:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,8 @@ type remote struct {
 	timeout     time.Duration
 	consistency string
 	flags       *pflag.FlagSet
+
+	warnedExpiry atomic.Int64 // when the token of the last warning expires, in Unix time
 }
 
 // add adds the connection flags.
@@ -92,7 +95,7 @@ func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
 	case r.timeout <= 0:
 		return nil, cmdline.Usage("--timeout must be greater than 0, got %v", r.timeout)
 	}
-	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(notifyNoServer)}
+	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(r.onClientWarning)}
 	if !r.waitsForServer() {
 		common = append(common, client.WithNoServerTimeout(time.Second))
 	}
@@ -156,10 +159,11 @@ func (r *remote) printOrUndo(ctx context.Context, w io.Writer, v any, table func
 
 // access holds a client's TLS and token flags.
 type access struct {
-	tls       bool
-	files     client.TLSFiles
-	tokenFile string
-	flags     *pflag.FlagSet
+	tls            bool
+	files          client.TLSFiles
+	tokenFile      string
+	githubAudience string
+	flags          *pflag.FlagSet
 }
 
 func (a *access) add(cmd *cobra.Command) {
@@ -170,7 +174,24 @@ func (a *access) add(cmd *cobra.Command) {
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
 	flags.StringVar(&a.files.Key, "tls-key", "", "key `FILE` for --tls-cert")
 	flags.StringVar(&a.tokenFile, "token-file", "", "read the access token from `FILE`")
-	cmdline.BindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file")
+	flags.StringVar(&a.githubAudience, "github-audience", "", "in GitHub Actions, request and renew the job's token for `AUDIENCE`")
+	cmdline.BindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file", "github-audience")
+}
+
+// asContext returns the settings as an unnamed context, with absolute paths.
+func (a *access) asContext(endpoints []string) (c contexts.Context, err error) {
+	c = contexts.Context{
+		Endpoints: endpoints, TLS: a.tls, CA: a.files.CA, Cert: a.files.Cert, Key: a.files.Key, TokenFile: a.tokenFile, GitHubAudience: a.githubAudience,
+	}
+	for _, path := range c.Paths() {
+		if *path == "" {
+			continue
+		}
+		if *path, err = filepath.Abs(*path); err != nil {
+			return c, err
+		}
+	}
+	return c, nil
 }
 
 // usesTLS reports whether the command connects with TLS.
@@ -183,6 +204,9 @@ func (a *access) options() (list []client.Option) {
 	if a.tokenFile != "" {
 		list = append(list, client.WithTokenFile(a.tokenFile))
 	}
+	if a.githubAudience != "" {
+		list = append(list, client.WithTokenSource(a.githubToken))
+	}
 	return list
 }
 
@@ -191,6 +215,9 @@ func (a *access) options() (list []client.Option) {
 func (a *access) client(endpoints []string, opts ...client.Option) (*client.Client, error) {
 	if (a.files.Cert == "") != (a.files.Key == "") {
 		return nil, cmdline.Usage("--tls-cert and --tls-key must be used together%s", contexts.Origin(a.flags, "tls-cert", "tls-key"))
+	}
+	if err := a.checkTokenFlags(); err != nil {
+		return nil, err
 	}
 	c, err := client.New(endpoints, append(a.options(), opts...)...)
 	if e, ok := errors.AsType[*client.Error](err); ok {

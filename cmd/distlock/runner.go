@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -92,7 +93,9 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	}
 	r.process.Store(process)
 	process.Renewed() // the lease may have been renewed during Start
+	stopWatching := r.watchToken(c)
 	result, err := r.superviseCommand(lock, process)
+	stopWatching()
 	if err != nil {
 		return r.notStarted(lock, startExitCode(err), explainStart(path, errors.Unwrap(err)))
 	}
@@ -216,10 +219,7 @@ func (r *runner) lostExit(lock *client.Lock, cause error) error {
 	}
 	var lost *client.LostError
 	if authErr := r.authError.Load(); authErr != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
-		why, renew := authErr.Message, "renew the certificate"
-		if r.access.tokenFile != "" {
-			renew = "write a new token to " + r.access.tokenFile
-		}
+		why, renew := authErr.Message, r.access.renewalAdvice()
 		if authErr.Reason == auth.TokenUnknown { // the token was valid when the lock was granted
 			why = "the access token was revoked"
 		}
@@ -331,7 +331,7 @@ func (r *runner) onWarning(w client.Warning) {
 		if other, ok := errors.AsType[*client.ClusterError](w.Err); ok {
 			cmdline.Notify("%s", other)
 		} else {
-			notifyNoServer(w)
+			r.onClientWarning(w)
 		}
 		return
 	}
@@ -410,6 +410,11 @@ func (r *runner) commandEnv(lock *client.Lock) ([]string, error) {
 		"DISTLOCK_SLOT_NAME":  cmp.Or(slotNames...),
 		"DISTLOCK_SLOT_NAMES": strings.Join(slotNames, ","),
 	}
+	settings, err := r.nestedSettings()
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(set, settings)
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { // drop the variables of an enclosing run
 		name, _, _ := strings.Cut(v, "=")
 		_, ours := set[name]

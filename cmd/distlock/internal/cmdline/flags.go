@@ -45,6 +45,7 @@ var exclusiveFlags = [][2]string{
 	{"in-memory", "data-dir"}, {"in-memory", "peer-address"}, {"in-memory", "peer-listen"},
 	{"in-memory", "initial-cluster"}, {"in-memory", "moved"}, {"in-memory", "join"}, {"initial-cluster", "join"},
 	{"in-memory", "peer-cert"}, {"in-memory", "peer-key"}, {"in-memory", "peer-ca"},
+	{"token-file", "github-audience"},
 	{"data-dir", "endpoints"}, // in `cluster backup`
 }
 

@@ -73,7 +73,8 @@ func Apply(flags *pflag.FlagSet) error {
 
 // suppliesCredentials reports whether a command would authenticate with the context's token or certificate.
 func (c *Context) suppliesCredentials(flags *pflag.FlagSet) bool {
-	suppliesToken := c.TokenFile != "" && !flags.Changed("token-file")
+	hasOwnToken := flags.Changed("token-file") || flags.Changed("github-audience")
+	suppliesToken := (c.TokenFile != "" || c.GitHubAudience != "") && !hasOwnToken
 	suppliesCertificate := c.Cert != "" && !flags.Changed("tls-cert")
 	return suppliesToken || suppliesCertificate
 }

@@ -32,6 +32,8 @@ type Context struct {
 	Key       string   `yaml:"tls-key,omitempty" json:"tlsKey"`
 	TokenFile string   `yaml:"token-file,omitempty" json:"tokenFile"`
 
+	GitHubAudience string `yaml:"github-audience,omitempty" json:"githubAudience,omitempty"`
+
 	// Load sets these.
 	file     string
 	lines    map[string]int // by key
@@ -42,6 +44,7 @@ type Context struct {
 func (c *Context) Values() map[string]string {
 	values := map[string]string{
 		"endpoints": strings.Join(c.Endpoints, ","), "tls": "", "tls-ca": c.CA, "tls-cert": c.Cert, "tls-key": c.Key, "token-file": c.TokenFile,
+		"github-audience": c.GitHubAudience,
 	}
 	if c.TLS {
 		values["tls"] = "true"

@@ -16,7 +16,7 @@ import (
 )
 
 // Keys are the keys of a context file, which are also flag names.
-var Keys = []string{"endpoints", "tls", "tls-ca", "tls-cert", "tls-key", "token-file"}
+var Keys = []string{"endpoints", "tls", "tls-ca", "tls-cert", "tls-key", "token-file", "github-audience"}
 
 // maxReportedErrors limits how many errors are reported for one file.
 const maxReportedErrors = 10
@@ -108,6 +108,8 @@ func (p *parser) checkValue(key string, n *yaml.Node) {
 		p.checkEndpoints(n)
 	case "tls":
 		p.checkTLS(n)
+	case "github-audience":
+		p.checkAudience(n)
 	default:
 		p.checkPath(key, n)
 	}
@@ -145,6 +147,13 @@ func (p *parser) checkTLS(n *yaml.Node) {
 		p.warn(yamlfile.Wrong(n, "tls is empty, which does not turn TLS on: set it to true or false"))
 	} else if n.Decode(new(bool)) != nil {
 		p.fail(yamlfile.Wrong(n, "tls must be true or false, got %s", yamlfile.Shown(n)))
+	}
+}
+
+func (p *parser) checkAudience(n *yaml.Node) {
+	var audience string
+	if n.Decode(&audience) != nil || audience == "" {
+		p.fail(yamlfile.Wrong(n, "github-audience must be the audience in the server's issuers file, got %s", yamlfile.Shown(n)))
 	}
 }
 

@@ -76,10 +76,11 @@ var allowedImports = map[string][]string{
 	"internal/bench":    {"client", "proto/wire", "proto/distlock/v1"},
 	"cmd/distlock": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts",
-		"cmd/distlock/internal/output", "cmd/distlock/internal/serve",
+		"cmd/distlock/internal/actions", "cmd/distlock/internal/output", "cmd/distlock/internal/serve",
 		"internal/auth", "internal/bench", "internal/demo", "internal/doctor", "internal/duration", "internal/escape", "internal/kubeboot", "internal/mcpserver",
 		"internal/pki", "internal/server", "internal/supervise", "internal/userfile", "client", "fence", "fence/sqlfence", "proto/reason",
 	},
+	"cmd/distlock/internal/actions":    {},
 	"cmd/distlock/internal/cmdline":    {"client", "internal/connerr", "internal/duration", "internal/escape", "internal/pki", "proto/reason"},
 	"cmd/distlock/internal/completion": {"cmd/distlock/internal/cmdline"},
 	"cmd/distlock/internal/contexts":   {"cmd/distlock/internal/cmdline", "internal/userfile", "internal/yamlfile"},
@@ -118,6 +119,8 @@ var allowedTestImports = map[string][]string{
 	"internal/replica":   {"internal/test/kit/porttest", "fence"},
 	"internal/server":    {"client"},
 	"cmd/distlock":       {"internal/test/kit/proctest", "internal/test/kit/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1"},
+
+	"cmd/distlock/internal/actions": {"client", "internal/server"},
 }
 
 // machineImports lists everything that the state machine may import from other modules. None
