@@ -87,7 +87,8 @@ func listSkipped(keys []skippedKey) string {
 func (s *keySet) logSkipped(logger *zap.Logger, issuer string, previous *keySet) {
 	for _, key := range s.skipped {
 		if previous == nil || !slices.Contains(previous.skipped, key) {
-			logger.Warn("skipped one of an issuer's keys", zap.String("issuer", issuer), zap.String("key", strings.Trim(key.name, `"`)), zap.String("reason", key.reason))
+			logger.Warn("skipped one of an issuer's keys", zap.String("issuer", issuer),
+				zap.String("key", strings.Trim(key.name, `"`)), zap.String("reason", key.reason))
 		}
 	}
 }
