@@ -31,6 +31,7 @@ from .errors import (
     may_have_executed,
     unavailable,
 )
+from .expiry import ExpiryWarning
 from .levels import Need, required_level
 from .proto import v1_pb2 as pb
 from .thread import connect, disconnect
@@ -181,6 +182,7 @@ class Servers:
         self._tls = tls
         self._token_file = token_file
         self._authorization = ""  # the last token read, as a header value
+        self._expiry = ExpiryWarning(str(token_file))
         self._current = 0
         self._channel: Optional[grpc.Channel] = None
         self._methods: Dict[type, Any] = {}  # cached for the current channel
@@ -216,6 +218,7 @@ class Servers:
         except InvalidError:
             if not self._authorization:
                 raise
+        self._expiry.check(self._authorization)
         return self._authorization
 
     def metadata(self) -> Optional[Tuple[Tuple[str, str], ...]]:
