@@ -2,6 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { invalid } from "./errors.js";
+import { ExpiryWarning } from "./expiry.js";
 import type { Config } from "./messages.js";
 
 /**
@@ -10,12 +11,14 @@ import type { Config } from "./messages.js";
  */
 export class Credentials {
   readonly #config: Config;
+  readonly #expiry?: ExpiryWarning;
   #token?: string;
   #context?: SecureContext;
   #contextSource = "";
 
-  constructor(config: Config) {
+  constructor(config: Config, warn?: (message: string) => void) {
     this.#config = config;
+    if (warn && config.tokenFile) this.#expiry = new ExpiryWarning(config.tokenFile, warn);
   }
 
   /** Throws InvalidError unless the files are usable and suit the endpoints. */
@@ -42,6 +45,7 @@ export class Credentials {
     } catch (error) {
       if (!this.#token) throw error;
     }
+    this.#expiry?.check(this.#token, Date.now());
     return this.#token;
   }
 

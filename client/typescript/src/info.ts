@@ -22,9 +22,10 @@ export interface Warning {
    * - "nearly-overdue": a lock is close to its maximum hold time.
    * - "no-server": an acquisition is waiting, and no server has responded for a few seconds.
    * - "other-cluster": a different cluster responded, so all locks are lost.
+   * - "token-expiring": the JWT in `tokenFile` is about to expire, and has not been replaced.
    * - "worker-failed": the renewal thread died, so all locks are lost.
    */
-  kind: "ignored-variable" | "late-renewal" | "leader-failed" | "nearly-overdue" | "no-server" | "other-cluster" | "worker-failed";
+  kind: "ignored-variable" | "late-renewal" | "leader-failed" | "nearly-overdue" | "no-server" | "other-cluster" | "token-expiring" | "worker-failed";
   message: string;
   /** The locks that are still held but at risk. */
   names: string[];

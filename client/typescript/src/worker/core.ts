@@ -35,7 +35,8 @@ export class Core {
   readonly #unclaimed = new Map<number, () => void>();
 
   constructor(config: Config, post: (message: Message) => void) {
-    const servers = new Servers(config, (previous) => this.#clusterChanged(previous));
+    const tokenExpiring = (message: string) => this.#context.post({ type: "warning", id: 0, warning: { kind: "token-expiring", message, names: [] } });
+    const servers = new Servers(config, (previous) => this.#clusterChanged(previous), tokenExpiring);
     const forget = (id: number): void => void this.#handles.delete(id);
     const [renewer, cleanup] = [new Renewer(servers), new Cleanup(servers)];
     this.#context = { servers, renewer, cleanup, waiters: new Waiters(), leases: new Set(), timeout: config.timeout, post, forget };

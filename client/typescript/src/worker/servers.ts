@@ -63,8 +63,8 @@ export class Servers {
   /** Set from the first failure without a server's response until the next response. */
   #silence?: { since: number; reported: boolean };
 
-  constructor(config: Config, onClusterChange: (previous: string) => void) {
-    const credentials = new Credentials(config);
+  constructor(config: Config, onClusterChange: (previous: string) => void, onTokenExpiring?: (message: string) => void) {
+    const credentials = new Credentials(config, onTokenExpiring);
     this.#endpoints = config.endpoints.map((url) => new Endpoint(url, credentials));
     this.#onClusterChange = onClusterChange;
   }
