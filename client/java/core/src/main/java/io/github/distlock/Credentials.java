@@ -2,6 +2,9 @@ package io.github.distlock;
 
 import java.net.URI;
 import java.nio.file.Path;
+import java.time.Instant;
+import java.util.List;
+import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
@@ -17,6 +20,7 @@ final class Credentials {
     private final @Nullable Path caFile;
     private final @Nullable Path certificateFile;
     private final @Nullable Path keyFile;
+    private @Nullable ExpiryWarning expiry;
     private @Nullable String token;
     private @Nullable Pem pem;
     private @Nullable SSLContext context;
@@ -46,6 +50,11 @@ final class Credentials {
         }
     }
 
+    /** Reports each JWT that is about to expire when a request uses it. */
+    synchronized void warnOfExpiry(Consumer<Warning> listener) {
+        expiry = new ExpiryWarning(String.valueOf(tokenFile), message -> Threads.POOL.execute(() -> listener.accept(new Warning(List.of(), message))));
+    }
+
     synchronized @Nullable String token() {
         if (tokenFile == null) {
             return null;
@@ -65,6 +74,9 @@ final class Credentials {
                 warnOfFailedReload(e);
             }
             tokenStale = true;
+        }
+        if (expiry != null) {
+            expiry.check(token, Instant.now());
         }
         return token;
     }

@@ -197,6 +197,7 @@ public final class Distlock implements Locker, AutoCloseable {
             List<URI> endpoints = urls.apply(caFile != null || certificateFile != null);
             var credentials = new Credentials(tokenFile, caFile, certificateFile, keyFile);
             endpoints.forEach(credentials::check);
+            credentials.warnOfExpiry(onWarning);
             List<Endpoint> members = endpoints.stream().map(uri -> new Endpoint(uri.toString(), credentials)).toList();
             return new Distlock(new Session(members, owner != null ? owner : defaultOwner(), timeout.toNanos(), clock, onWarning));
         }
