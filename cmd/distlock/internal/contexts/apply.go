@@ -31,7 +31,7 @@ func Complete(*cobra.Command, []string, string) ([]cobra.Completion, cobra.Shell
 //
 // If the endpoints name a server outside the context, it applies only a context that was given as a
 // flag. Otherwise a script for one server would send it the credentials for another. Even
-// then, only --endpoints can direct its credentials there, because a variable may be stale.
+// then, only --endpoints can direct its token there, because a variable may be stale.
 func Apply(flags *pflag.FlagSet) error {
 	selection := flags.Lookup("context")
 	offline := flags.Changed("data-dir") // cluster backup
@@ -49,10 +49,6 @@ func Apply(flags *pflag.FlagSet) error {
 	if goesOutside && !isExplicit {
 		return selection.Value.Set("")
 	}
-	if from := cmdline.SourceOf(flags.Lookup("endpoints")); goesOutside && from != cmdline.FromFlag && c.suppliesCredentials(flags) {
-		return cmdline.Usage("%s (%s) names a server outside context %q, and would send it the context's credentials; "+
-			"unset the variable, or pass --endpoints if you mean that server", from, strings.Join(endpoints, ","), c.Name)
-	}
 	// A command under `run` must reach the same cluster, even if the user selects another meanwhile.
 	if err := errors.Join(selection.Value.Set(c.Name), os.Setenv("DISTLOCK_CONTEXT", c.Name)); err != nil {
 		return err
@@ -61,6 +57,9 @@ func Apply(flags *pflag.FlagSet) error {
 	values := c.Values()
 	if isExplicit {
 		warnAboutVariables(flags, c.Name, values)
+	}
+	if goesOutside {
+		withholdToken(flags, c.Name, values)
 	}
 	return cmdline.FillFlags(flags, func(flag *pflag.Flag) (text, from string) {
 		if values[flag.Name] == "" {
@@ -71,12 +70,21 @@ func Apply(flags *pflag.FlagSet) error {
 	})
 }
 
-// suppliesCredentials reports whether a command would authenticate with the context's token or certificate.
-func (c *Context) suppliesCredentials(flags *pflag.FlagSet) bool {
-	hasOwnToken := flags.Changed("token-file") || flags.Changed("github-audience")
-	suppliesToken := (c.TokenFile != "" || c.GitHubAudience != "") && !hasOwnToken
-	suppliesCertificate := c.Cert != "" && !flags.Changed("tls-cert")
-	return suppliesToken || suppliesCertificate
+// withholdToken removes the token from a context's values, unless --endpoints has named the server. The
+// certificate stays, because a server cannot reuse it.
+func withholdToken(flags *pflag.FlagSet, name string, values map[string]string) {
+	from := cmdline.SourceOf(flags.Lookup("endpoints"))
+	if from == cmdline.FromFlag {
+		return
+	}
+	hasToken := values["token-file"] != "" || values["github-audience"] != ""
+	hasOtherToken := flags.Changed("token-file") || flags.Changed("github-audience")
+	if hasToken && !hasOtherToken {
+		const advice = "unset the variable, or pass --endpoints if you mean that server"
+		cmdline.Notify("warning: not sending the token of context %q to the server in %s; %s", name, from, advice)
+	}
+	delete(values, "token-file")
+	delete(values, "github-audience")
 }
 
 // originAnnotation holds the file and line from which Apply filled in a flag.
