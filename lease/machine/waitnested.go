@@ -11,8 +11,8 @@ import (
 // Nested locks usually share neither a lease nor an actor, so a WaitGraph finds their waits by
 // scanning the queues. Only explanations use these links: they never affect a grant or a refusal.
 
-// enclosingKey is the metadata key under which a nested `distlock run` lists the holds of its
-// enclosing runs, as hold references separated by spaces.
+// enclosingKey is the metadata key under which a request made under `distlock run` lists the holds of
+// its enclosing runs, as hold references separated by spaces.
 const enclosingKey = "distlock.enclosing"
 
 // holdReference identifies a hold by its token and a checksum of one of its lock names. The
@@ -36,7 +36,7 @@ type queuedWait struct {
 // queuedWaits are the waiters of the readable locks, in the order of the lock names.
 type queuedWaits struct {
 	nested map[string][]queuedWait // by the hold references in their metadata
-	others []queuedWait
+	all    []queuedWait
 }
 
 // queued returns the waiters of the readable locks, up to the scan limit. It scans the queues once.
@@ -44,7 +44,7 @@ func (s *graphSearch) queued() *queuedWaits {
 	if s.scanned != nil {
 		return s.scanned
 	}
-	found := &queuedWaits{nested: make(map[string][]queuedWait), others: make([]queuedWait, 0, min(s.m.queues.Len(), maxGraphScan))}
+	found := &queuedWaits{nested: make(map[string][]queuedWait), all: make([]queuedWait, 0, min(s.m.queues.Len(), maxGraphScan))}
 	queue, readable, left := "", false, maxGraphScan
 	s.m.queues.Scan(func(e indexEntry) bool {
 		if e.key != queue {
@@ -55,9 +55,7 @@ func (s *graphSearch) queued() *queuedWaits {
 			return left > 0
 		}
 		w, references := queuedWait{e.acq, queue, s.m.lease(e.acq.lease)}, e.acq.enclosingHolds()
-		if len(references) == 0 {
-			found.others = append(found.others, w)
-		}
+		found.all = append(found.all, w)
 		for _, r := range references {
 			found.nested[r] = append(found.nested[r], w)
 			left--
@@ -94,7 +92,7 @@ func (s *graphSearch) addNestedWaits(n *WaitNode, a *acquisition) {
 // threads or processes, so it leaves out what looks like concurrent work.
 func (s *graphSearch) inferWaits(n *WaitNode, a *acquisition) {
 	var candidates []queuedWait // at most one per queue
-	for _, w := range s.queued().others {
+	for _, w := range s.queued().all {
 		if !mayBeNested(w, n, a) {
 			continue
 		}
@@ -121,7 +119,13 @@ func mayBeNested(w queuedWait, n *WaitNode, a *acquisition) bool {
 		return false
 	}
 	afterGrant := w.position > a.position && w.since >= a.since
-	return afterGrant && !haveDifferentActors(a, w.acquisition)
+	return afterGrant && !haveDifferentActors(a, w.acquisition) && !isUnderOtherRuns(w.acquisition, a)
+}
+
+// isUnderOtherRuns reports whether request w names enclosing runs that are not those of hold a.
+func isUnderOtherRuns(w, a *acquisition) bool {
+	runs := w.enclosingHolds()
+	return len(runs) > 0 && !slices.Equal(runs, a.enclosingHolds())
 }
 
 // competesWithOwner reports whether w waits for a readable lock that its own owner holds. That is

@@ -89,6 +89,16 @@ func TestWaitGraphFollowsNestedLocks(t *testing.T) {
 	}
 }
 
+func TestWaitGraphInfersWaitsOfAProgramUnderARun(t *testing.T) {
+	hold := nestedRequest{owner: "job", names: "a", enclosing: "9/0000"}
+	for enclosing, want := range map[string]string{"9/0000": "b", "": "b", "8/0000": ""} {
+		holder, waits := explainNested(t, []nestedRequest{{names: "b"}, hold, {owner: "job", names: "b", enclosing: enclosing}})
+		if waits != want || holder.WaitsInferred != (want != "") {
+			t.Errorf("under %q: waits = %q for %+v, want an inferred %q", enclosing, waits, holder, want)
+		}
+	}
+}
+
 func TestWaitGraphIgnoresWaitsBeforeTheGrant(t *testing.T) {
 	m := New(0)
 	for i, c := range []Command{
