@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/enclosing"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/reason"
 )
@@ -69,6 +70,7 @@ func (a *acquisition) makeRequest(names []string) {
 	if o.value != nil {
 		req.Metadata = withEntry(o.metadata, valueKey, *o.value)
 	}
+	req.Metadata = enclosing.Annotate(req.Metadata, a.c.runHolds)
 	if o.shared {
 		req.Mode = pb.Mode_MODE_SHARED
 	}

@@ -74,6 +74,7 @@ type env struct {
 	clock     clockwork.Clock
 	now       func() time.Duration // the lease clock; unaffected by wall clock jumps
 	owner     string
+	runHolds  string // the holds of the enclosing runs; only NewFromEnv sets it
 	logger    *zap.Logger
 	onWarning func(Warning)
 	callbacks *callbacks

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock/internal/duration"
+	"github.com/distlock/distlock/internal/enclosing"
 )
 
 // NewFromEnv is like New, but reads the same variables as the command line:
@@ -20,6 +21,9 @@ import (
 //	DISTLOCK_TOKEN_FILE                  see WithTokenFile
 //	DISTLOCK_TIMEOUT                     see WithCallTimeout; a duration or a number of seconds
 //
+// Under `distlock run`, it also reads DISTLOCK_HELD, and names the run's holds in the "distlock.enclosing"
+// metadata entry of each acquisition. Explain then shows what the run is waiting for.
+//
 // Options override the variables. An empty variable counts as unset, except that an empty
 // DISTLOCK_ENDPOINTS is an error. NewFromEnv does not read the command line's contexts, so
 // DISTLOCK_CONTEXT without DISTLOCK_ENDPOINTS is an error too. Errors match ErrInvalid.
@@ -30,7 +34,8 @@ func NewFromEnv(opts ...Option) (*Client, error) {
 	if err := errors.Join(endpointsErr, timeoutErr, credentialsErr); err != nil {
 		return nil, err
 	}
-	return New(endpoints, slices.Concat(timeout, opts, []Option{credentials})...)
+	linkToRuns := func(c *Client) { c.runHolds = enclosing.Holds() }
+	return New(endpoints, slices.Concat(timeout, opts, []Option{credentials, linkToRuns})...)
 }
 
 func endpointsFromEnv() ([]string, error) {

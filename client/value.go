@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 
+	"github.com/distlock/distlock/internal/enclosing"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 
 	"github.com/distlock/distlock/proto/reason"
@@ -39,7 +40,9 @@ func (l *Lock) SetValue(ctx context.Context, value string) error {
 // ErrInvalid, ErrUnavailable and the context's error.
 func (l *Lock) SetMetadata(ctx context.Context, metadata map[string]string) error {
 	metadata = maps.Clone(metadata)
-	return l.updateMetadata(ctx, func(old map[string]string) map[string]string { return withReplaced(metadata, old[replacedKey]) })
+	return l.updateMetadata(ctx, func(old map[string]string) map[string]string {
+		return enclosing.Annotate(withReplaced(metadata, old[replacedKey]), old[enclosing.Key])
+	})
 }
 
 // updateMetadata replaces the metadata with the result of update. It waits for earlier calls

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strings"
 	"syscall"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/duration"
+	"github.com/distlock/distlock/internal/enclosing"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -67,6 +69,10 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	if err != nil {
 		return nil, err
 	}
+	if cmd.Flags().Changed("value") {
+		metadata["value"] = f.value // as client.Value does, but Annotate must count its size
+	}
+	metadata = enclosing.Annotate(metadata, enclosing.Holds())
 	opts := []client.AcquireOption{client.LockDelay(f.lockDelay), metadata, client.Actor(f.actor)}
 	if f.leaseID == 0 {
 		if cmd.Flags().Changed("lease") {
@@ -90,9 +96,6 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	}
 	if f.holdAtMost > 0 {
 		opts = append(opts, client.AtMost(f.holdAtMost))
-	}
-	if cmd.Flags().Changed("value") {
-		opts = append(opts, client.Value(f.value))
 	}
 	return opts, nil
 }
@@ -290,7 +293,9 @@ func describeObstacle(o client.Obstacle) string {
 		} else if h.Permits > 1 {
 			text += fmt.Sprintf(", %d permits", h.Permits)
 		}
-		if m := metadataText(h.Metadata); m != "" {
+		shown := maps.Clone(h.Metadata)
+		delete(shown, enclosing.Key) // only the server can interpret it
+		if m := metadataText(shown); m != "" {
 			text += " (" + output.Printable(m) + ")"
 		}
 		if h.HandedOverBy != 0 { // explains why earlier waiters are still waiting

@@ -22,6 +22,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/enclosing"
 	"github.com/distlock/distlock/internal/supervise"
 )
 
@@ -49,7 +50,6 @@ type runner struct {
 // for the lock. It covers a signal that arrives before the supervisor takes over signal handling.
 func (o *runOptions) run(cmd *cobra.Command) error {
 	cmdline.CatchSIGPIPE()
-	o.request.metadata = withEnclosingHolds(o.request.metadata, enclosingLocks())
 	if err := o.parse(cmd); err != nil {
 		return err
 	}
@@ -389,7 +389,7 @@ func (r *runner) commandEnv(lock *client.Lock) ([]string, error) {
 		return nil, errors.New("the server assigned no slots, so the command did not run: --slots requires feature level 10; upgrade the server")
 	}
 	var floors []string
-	held := os.Getenv(heldLocksEnv)
+	held := os.Getenv(enclosing.Variable)
 	for _, name := range lock.Names() {
 		pass, _ := lock.PassFor(name)
 		floors = append(floors, pass.Floor.String())
@@ -403,7 +403,7 @@ func (r *runner) commandEnv(lock *client.Lock) ([]string, error) {
 		"DISTLOCK_FLOORS":   strings.Join(floors, "\n"),
 		"DISTLOCK_LEASE_ID": strconv.FormatUint(lock.LeaseID(), 10),
 		"DISTLOCK_DEADLINE": lock.Deadline().Format(time.RFC3339Nano),
-		heldLocksEnv:        held,
+		enclosing.Variable:  held,
 
 		"DISTLOCK_SLOT":       cmp.Or(slots...),
 		"DISTLOCK_SLOTS":      strings.Join(slots, ","),

@@ -16,6 +16,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/enclosing"
 )
 
 // acquire waits for the lock and reports what it is waiting for. A signal cancels the wait.
@@ -80,8 +81,8 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 // checkSelfDeadlock fails if an enclosing run holds one of the requested locks, because that run
 // will not release it until this command exits.
 func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error {
-	for _, held := range enclosingLocks() {
-		lease, token, name := held.leaseID, held.token, held.name
+	for _, held := range enclosing.Locks() {
+		lease, token, name := held.LeaseID, held.Token, held.Name
 		if !slices.Contains(r.names, name) {
 			continue
 		}
