@@ -241,7 +241,7 @@ func showRestored(out io.Writer, dir string, res server.RestoreResult, summary s
 	fmt.Fprintf(out, "%s, %s ended\n", summary, output.Pluralize(int(res.Leases), "lease"))
 	if res.Grace > 0 {
 		fmt.Fprintf(out, "the server will grant no locks for %s after its first start, because clients of the old cluster may still hold locks: "+
-			"distlock lock release NAME --force frees a lock sooner, and --holders-stopped skips the wait\n", output.Duration(res.Grace))
+			"once they have stopped, distlock lock break NAME frees a lock sooner, and --holders-stopped skips the wait\n", output.Duration(res.Grace))
 	}
 	if res.Grace > server.Defaults().Bounds.MaxTTL {
 		cause := "a lock was recently held"

@@ -168,6 +168,12 @@ func (r *Report) removalAdvice(node string) string {
 		"Only if a majority is permanently lost, stop the most up-to-date survivor and run distlock cluster recover --data-dir DIR on it"
 }
 
+// allMembersResponded reports whether the cluster has a leader, and each member answered at some address.
+func (r *Report) allMembersResponded() bool {
+	servers := r.byNode()
+	return r.Leader != "" && !slices.ContainsFunc(r.Members, func(m client.Member) bool { return servers[m.ID] == nil })
+}
+
 const noResponseFormat = "connections to %s are accepted but get no response"
 
 const startingOrHungAdvice = "check its log: it may be starting and waiting for other members; otherwise the process or machine is hung, so restart it"
@@ -190,6 +196,10 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	}
 	_, responded := r.byNode()[about]
 	addresses, restartAdvice := s.Address, "start the server there, or correct the address"
+	if r.allMembersResponded() {
+		restartAdvice = "every member responded at another address, so correct this one or remove it from the endpoints. " +
+			"Never start a former member from its old data directory"
+	}
 	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
 		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory. If the directory is lost, "+r.removalAdvice(about)
 	}
@@ -590,7 +600,7 @@ func (values byMember) same() (string, bool) {
 func (r *Report) checkConsistency(servers map[string]*Server) {
 	for _, node := range slices.Sorted(maps.Keys(servers)) {
 		if s := servers[node].Status; s.Restored != nil && s.Restored.GraceRemaining > 0 {
-			r.add(Hint, Cluster, "restored", "wait, or free single locks: distlock lock release NAME --force",
+			r.add(Hint, Cluster, "restored", "wait, or free a lock whose old holder has stopped: distlock lock break NAME",
 				"no lock is granted for another %s, because the cluster was restored and clients of the old cluster may still hold them", s.Restored.GraceRemaining.Round(time.Second))
 			break
 		}

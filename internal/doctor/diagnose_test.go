@@ -296,3 +296,15 @@ func TestAdviceWithMembersDown(t *testing.T) {
 		}
 	}
 }
+
+// After a recovery, the endpoints still list the old members, which could form a second cluster.
+func TestAdviceForAnEndpointOfNoMember(t *testing.T) {
+	for responding, want := range map[int]string{3: "Never start a former member", 2: "start the server there"} {
+		r := healthyReport()
+		r.Servers = append(r.Servers[:responding], &Server{Address: "old.example:50051", Endpoint: true, Trouble: Unreachable, Why: "connection refused"})
+		r.diagnose(now)
+		if f := r.Findings[0]; f.About != "old.example:50051" || !strings.Contains(f.Do, want) {
+			t.Errorf("with %d responding members, the first finding = %+v, want the advice %q", responding, f, want)
+		}
+	}
+}
