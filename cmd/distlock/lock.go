@@ -229,6 +229,12 @@ func checkCommand() *cobra.Command {
 				default:
 					fmt.Fprintf(w, "token %d does not hold %s; the lock has no holder\n", token, output.Printable(args[0]))
 				}
+				if check.Live || token <= uint64(check.LastToken) {
+					return
+				}
+				if s, err := c.Admin().Status(cmd.Context()); err == nil { // the answer is complete without it
+					writeUnissuedToken(w, s, token)
+				}
 			})
 			if err == nil && !check.Live {
 				return &cmdline.ExitError{Code: cmdline.ExitFailed}
@@ -238,6 +244,17 @@ func checkCommand() *cobra.Command {
 	}
 	cmd.Flags().Uint64Var(&token, "token", 0, "fencing token to check")
 	return r.addOutput(cmd, output.BasicFormats)
+}
+
+// writeUnissuedToken explains a token above all that the cluster has issued. A guard that has
+// stored it rejects every valid holder.
+func writeUnissuedToken(w io.Writer, s client.Status, token uint64) {
+	isCaughtUp := slices.ContainsFunc(s.Members, func(m client.Member) bool { return m.ID == s.NodeID && m.Healthy })
+	isCurrent := s.InMemory || (s.Leader != "" && isCaughtUp)
+	if isCurrent && token > uint64(s.LastToken) {
+		fmt.Fprintf(w, "This cluster's last token is %d, so token %d is mistaken or from another cluster, or the server has lost its data.\n", s.LastToken, token)
+		fmt.Fprintln(w, "If a guard has stored it as a floor, stop all writers and reset that floor.")
+	}
 }
 
 const unnamedClient = "an unnamed client"

@@ -18,3 +18,22 @@ func TestHolderWithoutOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestUnissuedTokenNeedsACurrentStatus(t *testing.T) {
+	member := func(isCaughtUp bool) []client.Member { return []client.Member{{ID: "n2", Healthy: isCaughtUp}} }
+	for name, c := range map[string]struct {
+		status client.Status
+		want   bool
+	}{
+		"unissued":  {client.Status{NodeID: "n2", Leader: "n1", Members: member(true), LastToken: 6}, true},
+		"issued":    {client.Status{NodeID: "n2", Leader: "n1", Members: member(true), LastToken: 7}, false},
+		"lagging":   {client.Status{NodeID: "n2", Leader: "n1", Members: member(false), LastToken: 6}, false},
+		"no leader": {client.Status{NodeID: "n2", Members: member(true), LastToken: 6}, false},
+	} {
+		var out strings.Builder
+		writeUnissuedToken(&out, c.status, 7)
+		if got := out.Len() > 0; got != c.want {
+			t.Errorf("%s: output = %q, want advice = %v", name, out.String(), c.want)
+		}
+	}
+}
