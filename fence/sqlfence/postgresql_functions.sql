@@ -175,7 +175,7 @@ BEGIN
   END IF;
   IF stored > token THEN
     RAISE 'token % is stale: the floor is % for lock %', token, stored, to_json(name) USING ERRCODE = 'DL001',
-      HINT = 'Another client has acquired the lock. Do not retry with this token.';
+      HINT = 'Do not retry with this token. Another client has acquired the lock, unless distlock lock check shows that the floor is too high.';
   ELSIF (stored >= floor) IS NOT TRUE THEN
     RAISE 'floor % was not stored for lock %', floor, to_json(name) USING ERRCODE = 'DL004', HINT = 'Drop the triggers on {table}.';
   END IF;
