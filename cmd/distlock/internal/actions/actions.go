@@ -107,7 +107,9 @@ func (s *Source) request(ctx context.Context) (string, error) {
 		return "", statusError(resp.StatusCode)
 	}
 	var body struct{ Value string }
-	if json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&body) != nil || body.Value == "" {
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&body)
+	isJWT := strings.Count(body.Value, ".") == 2 // anything else has no expiry, so the client would never replace it
+	if err != nil || !isJWT {
 		return "", errors.New("the response contains no token")
 	}
 	return body.Value, nil

@@ -96,6 +96,7 @@ func TestFailuresRevealNoSecret(t *testing.T) {
 		{echo(http.StatusFound), "HTTP status 302", false},
 		{echo(http.StatusTooManyRequests), "HTTP status 429", true},
 		{echo(http.StatusOK), "no token", true},
+		{func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"value":"junk"}`) }, "no token", true},
 		{func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no response", true},
 		{func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "EOF", true},
 	} {
