@@ -66,6 +66,7 @@ func (s *diskScene) setAll(syncTime time.Duration) {
 // kill stops a node without a transfer, however slow its disk is.
 func (s *diskScene) kill(n *node) Config {
 	defer s.disks[n.nodeID].Set(s.disks[n.nodeID].Set(0))
+	synctest.Wait() // otherwise Close can still see the hung write, and give up
 	s.mu.Lock()
 	delete(s.running, n.nodeID)
 	s.mu.Unlock()
