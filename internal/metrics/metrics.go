@@ -143,10 +143,19 @@ func New(cfg Config) *Metrics {
 		rejections:  counter("refused_total", "Requests rejected, by reason.", "reason"),
 		jwts:        counter("jwt_rejections_total", "JWTs rejected, by issuer (empty if unknown) and failed check.", "issuer", "check"),
 		connections: counter("connections_total", "Client connections established, by TLS or plaintext.", "by"),
-		expiry:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate that this member presents to clients or to members."}, []string{"to"}),
-		reloads:     counter("reloads_total", "File reloads, by kind of file and outcome.", "what", "outcome"),
-		reloaded:    auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_reload_successful", Help: "1 if the last reload succeeded; 0 if it failed and the server is still using the previous files."}, []string{"what"}),
-		backup:      auto.NewGaugeVec(prometheus.GaugeOpts{Name: "distlock_last_backup_timestamp_seconds", Help: "Time at which this member last sent a complete backup; absent if it has sent none since startup."}, nil),
+		expiry: auto.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "distlock_certificate_expiry_timestamp_seconds",
+			Help: "Expiry time of the certificate that this member presents to clients or to members.",
+		}, []string{"to"}),
+		reloads: counter("reloads_total", "File reloads, by kind of file and outcome.", "what", "outcome"),
+		reloaded: auto.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "distlock_last_reload_successful",
+			Help: "1 if the last reload succeeded; 0 if it failed and the server is still using the previous files.",
+		}, []string{"what"}),
+		backup: auto.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "distlock_last_backup_timestamp_seconds",
+			Help: "Time at which this member last sent a complete backup; absent if it has sent none since startup.",
+		}, nil),
 	}
 	for _, cause := range cfg.Causes {
 		m.lost.WithLabelValues("lease", cause)

@@ -15,7 +15,11 @@ import (
 )
 
 // serverPackages lists the packages that write to a server's log.
-var serverPackages = []string{"cmd/distlock/internal/serve", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway", "internal/history", "internal/issuers", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir", "internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile"}
+var serverPackages = []string{
+	"cmd/distlock/internal/serve", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway",
+	"internal/history", "internal/issuers", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir",
+	"internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile",
+}
 
 // TestWarningsAreDocumented checks that docs/monitoring.md says what to do about every warning
 // and error, and lists no message that is never logged. A table row may list several messages,

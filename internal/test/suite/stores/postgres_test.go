@@ -366,7 +366,8 @@ func TestGuardFollowsTheFunctions(t *testing.T) {
 	f := &fenced{T: t, dsn: postgresServer.get(t).DSN, schema: x.installFunctions(t)}
 	conn := f.connect("")
 	for token, change := range []string{
-		"SELECT 1", "ALTER FUNCTION $s.distlock_guard RENAME TO gone", "ALTER FUNCTION $s.gone RENAME TO distlock_guard; SELECT $s.distlock_protect('" + x.table + "', 'job')",
+		"SELECT 1", "ALTER FUNCTION $s.distlock_guard RENAME TO gone",
+		"ALTER FUNCTION $s.gone RENAME TO distlock_guard; SELECT $s.distlock_protect('" + x.table + "', 'job')",
 	} {
 		f.must(conn, change)
 		if err := (rows{x}).Write(t.Context(), "job", pass(fence.Token(token+1)), "x"); err != nil {

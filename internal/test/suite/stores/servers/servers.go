@@ -258,7 +258,8 @@ func find(name, debian, pattern string) (string, error) {
 type Missing struct{ Name, Debian string }
 
 func (m *Missing) Error() string {
-	return fmt.Sprintf("%s is not installed, and these tests need real servers; run apt-get install postgresql pgbouncer mariadb-server redis-server etcd-server (missing package: %s)", m.Name, m.Debian)
+	return fmt.Sprintf("%s is not installed, and these tests need real servers; "+
+		"run apt-get install postgresql pgbouncer mariadb-server redis-server etcd-server (missing package: %s)", m.Name, m.Debian)
 }
 
 // asUser returns the credentials to run a server with, or nil for the test's own. PostgreSQL refuses to
