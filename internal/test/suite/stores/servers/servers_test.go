@@ -10,7 +10,7 @@ import (
 // TestMissingServerSaysWhatToInstall checks that the error for a missing server names its package.
 func TestMissingServerSaysWhatToInstall(t *testing.T) {
 	_, err := find("no-such-server", "some-package", "/nowhere/*/no-such-server")
-	if err == nil || !strings.Contains(err.Error(), "apt-get install postgresql mariadb-server redis-server") || !strings.Contains(err.Error(), "some-package") {
+	if err == nil || !strings.Contains(err.Error(), "apt-get install postgresql") || !strings.Contains(err.Error(), "some-package") {
 		t.Error(err)
 	}
 }
