@@ -54,10 +54,10 @@ func (g *guard) canPause() bool {
 	if g.maxPause == 0 || !g.started || g.sentTerm {
 		return false
 	}
-	return !slices.ContainsFunc(g.descendants(), func(p process) bool { return p.pid == g.pid && p.stopped })
+	return !g.isCommandStopped()
 }
 
-// beginPause begins a pause, unless one has begun.
+// beginPause begins a pause, unless one has begun. It signals at once, because forks make each further walk longer.
 func (g *guard) beginPause() {
 	if g.pause != nil {
 		return
@@ -66,9 +66,11 @@ func (g *guard) beginPause() {
 	if g.maxPause > 0 { // otherwise the supervisor decides, once the enclosing run has continued it
 		g.pause.until = bootNow() + g.maxPause
 	}
-	for _, m := range g.members() {
+	members := g.members()
+	for _, m := range members {
 		g.pause.wasStopped[m.pid] = m.stopped
 	}
+	g.signalMembers(members, stopSignal)
 }
 
 // checkPause makes one pass, and then continues or kills the command if it is time to.
@@ -116,18 +118,21 @@ func (g *guard) stopMembers() (isQuiet, wasContinued bool) {
 	}
 	z.states = states
 	if !isQuiet {
-		g.signalMembers(members, func(m member) syscall.Signal {
-			switch {
-			case m.isUnderGuard:
-			case m.isGuard:
-				return pauseSignal
-			case m.state != stopped:
-				return syscall.SIGSTOP
-			}
-			return 0
-		})
+		g.signalMembers(members, stopSignal)
 	}
 	return isQuiet, wasContinued
+}
+
+// stopSignal returns the signal that pauses a member, or 0 if it needs none.
+func stopSignal(m member) syscall.Signal {
+	switch {
+	case m.isUnderGuard:
+	case m.isGuard:
+		return pauseSignal
+	case m.state != stopped:
+		return syscall.SIGSTOP
+	}
+	return 0
 }
 
 // resume ends the pause. Children continue first, so that no parent sees them stopped.

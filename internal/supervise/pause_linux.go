@@ -22,6 +22,11 @@ func notifyEnclosing(to chan<- os.Signal) { signal.Notify(to, pauseSignal, resum
 
 func (*Process) commandPaused() {}
 
+func (g *guard) isCommandStopped() bool {
+	p, _ := readProcess(g.pid)
+	return p.stopped
+}
+
 // members returns the descendants, parents first. It includes zombies, because a new one may have left a child.
 func (*guard) members() []member {
 	var members []member

@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"os"
+	"slices"
 	"syscall"
 )
 
@@ -39,4 +40,8 @@ func (g *guard) signalMembers(members []member, choose func(member) syscall.Sign
 			return
 		}
 	}
+}
+
+func (g *guard) isCommandStopped() bool {
+	return slices.ContainsFunc(g.descendants(), func(p process) bool { return p.pid == g.pid && p.stopped })
 }

@@ -20,7 +20,7 @@ import (
 func children(pid int) []int {
 	var found []int
 	lists, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/children")
-	if lists == nil {
+	if lists == nil && syscall.Kill(pid, 0) != syscall.ESRCH { // a scan is slow, and a process that is gone has no children
 		return childrenByScan(pid)
 	}
 	for _, list := range lists {
