@@ -1,6 +1,8 @@
 // What close and the caller's listeners can do to running work.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import * as file from "node:test";
 import { test } from "node:test";
 import { ClosedError, type Lock, NotAcquiredError, type Warning } from "@distlock/client";
@@ -61,15 +63,18 @@ file.describe("close", { concurrency: true }, () => {
   });
 
   test("ends a wait that has warned once of a missing server", async (t) => {
-    const gone = await serve(t);
+    // The test keeps the port, because another test's server could take a free one.
+    const gone = createServer((socket) => socket.resetAndDestroy()).listen(0, "127.0.0.1");
+    t.after(() => gone.close());
+    await once(gone, "listening");
+    const url = `http://127.0.0.1:${String((gone.address() as AddressInfo).port)}`;
     const [warned, warnings] = [deferred(), [] as Warning[]];
-    const client = connect(t, gone.url, { onWarning: (warning) => (warnings.push(warning), warned.resolve()) });
-    await gone.kill();
+    const client = connect(t, url, { onWarning: (warning) => (warnings.push(warning), warned.resolve()) });
     const waiting = ["a", "b"].map((name) => assert.rejects(client.acquire(name, { ttl: "1s" }), ClosedError));
     await warned.promise;
     await Promise.all([client.close(), ...waiting]);
     assert.deepEqual(warnings.map((warning) => warning.kind), ["no-server"]);
-    assert.match(warnings[0].message, new RegExp(`^waiting for a server: ${gone.url}: .`));
+    assert.match(warnings[0].message, new RegExp(`^waiting for a server: ${url}: .`));
   });
 });
 
