@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"sync"
@@ -33,7 +34,7 @@ func (c *cluster) start() error {
 		c.members[id] = m
 		var addresses [3]*net.TCPAddr
 		for i := range addresses {
-			l, err := m.listen("tcp", "127.0.0.1:0")
+			l, err := m.listenOnFreePort()
 			if err != nil {
 				return err
 			}
@@ -136,6 +137,20 @@ func (m *member) track(socket io.Closer) {
 		return
 	}
 	m.sockets = append(m.sockets, socket)
+}
+
+// listenOnFreePort picks a port below the ephemeral range, so that the system does not give it to
+// another program while the member is down.
+func (m *member) listenOnFreePort() (l net.Listener, err error) {
+	const firstPort, portCount, attempts = 10000, 10000, 20
+	for range attempts {
+		l, err = m.network.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", firstPort+rand.IntN(portCount)))
+		if err == nil {
+			m.track(l)
+			return trackingListener{l, m}, nil
+		}
+	}
+	return nil, err
 }
 
 func (m *member) listen(network, address string) (net.Listener, error) {
