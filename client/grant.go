@@ -14,7 +14,7 @@ import (
 )
 
 // This file turns a grant into a Lock. The response to an Acquire can be late, and the hold may
-// have ended since, so a doubtful grant is verified first. "Renewals" in docs/api.md has the rules.
+// have ended since, so a doubtful grant is verified first. "Renewals" in proto/DESIGN.md has the rules.
 
 // leaseSnapshot is the state of a Lease just before an acquisition's first attempt. The server
 // ends no later grant before that deadline, unless an operator breaks it.

@@ -1,4 +1,4 @@
-"""Tests for the renewal rules of docs/api.md, in virtual time with a fake server.
+"""Tests for the renewal rules of proto/DESIGN.md, in virtual time with a fake server.
 
 The client's background loop is the test's own, so every run is the same.
 """

@@ -1,4 +1,4 @@
-"""Renews leases, applies the responses and enforces deadlines, by the rules in docs/api.md.
+"""Renews leases, applies the responses and enforces deadlines, by the rules in proto/DESIGN.md.
 
 A grant joins its lease as soon as it arrives, so that every later response applies to it. It stays
 hidden, without callbacks, until the acquisition reveals it:

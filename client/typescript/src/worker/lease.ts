@@ -48,7 +48,7 @@ interface Verification {
 
 /**
  * A lease that the worker renews, and the holds under it. It follows the rules under "Renewals" in
- * docs/api.md. Until start, nothing relies on the lease, so its deadline is not enforced.
+ * proto/DESIGN.md. Until start, nothing relies on the lease, so its deadline is not enforced.
  */
 export class LeaseState implements RenewedLease {
   /** The holds that the server may still have, by token. */

@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A lease that the client renews, and the holds under it. It follows the rules under "Renewals" in docs/api.md. Until it is started,
+ * A lease that the client renews, and the holds under it. It follows the rules under "Renewals" in proto/DESIGN.md. Until it is started,
  * nothing relies on the lease, so its deadline is not enforced. Its methods require the session's monitor, unless they say otherwise.
  */
 final class LeaseState implements Renewer.Listener {
