@@ -9,7 +9,7 @@ import (
 	"github.com/distlock/distlock/fence"
 )
 
-// TestDocsShowShippedScript checks that the Lua in docs/guards.md is exactly what the guard sends.
+// TestDocsShowShippedScript checks that the Lua in fence/DESIGN.md is exactly what the guard sends.
 func TestDocsShowShippedScript(t *testing.T) {
 	var sent string
 	g := guard(t, func(_ context.Context, script string, _ []string, _ ...any) (any, error) {
@@ -19,11 +19,11 @@ func TestDocsShowShippedScript(t *testing.T) {
 	if err := g.Raise(t.Context(), "r", fence.Pass{Token: 5, Floor: 5}); err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile("../../docs/guards.md")
+	page, err := os.ReadFile("../DESIGN.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(page), "```lua\n"+sent+"```\n") {
-		t.Errorf("docs/guards.md lacks the script that the guard sends:\n%s", sent)
+		t.Errorf("fence/DESIGN.md lacks the script that the guard sends:\n%s", sent)
 	}
 }

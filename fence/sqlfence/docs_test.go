@@ -14,7 +14,7 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
-// TestDocsShowShippedStatements checks that the SQL in docs/guards.md is exactly what the guards run.
+// TestDocsShowShippedStatements checks that the SQL in fence/DESIGN.md is exactly what the guards run.
 func TestDocsShowShippedStatements(t *testing.T) {
 	want := mysqlStatements(t)
 	for _, name := range []string{
@@ -28,7 +28,7 @@ func TestDocsShowShippedStatements(t *testing.T) {
 		want = append(want, strings.TrimSpace(string(text)))
 	}
 
-	page, err := os.ReadFile("../../docs/guards.md")
+	page, err := os.ReadFile("../DESIGN.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,12 +38,12 @@ func TestDocsShowShippedStatements(t *testing.T) {
 	}
 	for _, s := range want {
 		if !slices.Contains(shown, s) {
-			t.Errorf("docs/guards.md lacks this statement:\n%s", s)
+			t.Errorf("fence/DESIGN.md lacks this statement:\n%s", s)
 		}
 	}
 	for _, s := range shown {
 		if !slices.Contains(want, s) {
-			t.Errorf("docs/guards.md shows a statement that no guard runs:\n%s", s)
+			t.Errorf("fence/DESIGN.md shows a statement that no guard runs:\n%s", s)
 		}
 	}
 }
