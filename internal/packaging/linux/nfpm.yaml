@@ -26,6 +26,8 @@ scripts:
 contents:
   - {src: "${STAGE}/distlock", dst: /usr/bin/distlock, expand: true, file_info: {mode: 0755}}
   - {dst: /var/lib/distlock, type: dir, file_info: {mode: 0700, owner: distlock, group: distlock}}
+  # systemd also creates the log directory, but `config check` needs it before the first start.
+  - {dst: /var/log/distlock, type: dir, file_info: {mode: 0750, owner: distlock, group: distlock}}
   - {dst: /etc/distlock, type: dir, file_info: {mode: 0750, group: distlock}}
   - {src: docs/deploy/systemd/distlock.yaml, dst: /etc/distlock/distlock.yaml, type: config|noreplace, file_info: {mode: 0644}}
   - {src: docs/deploy/systemd/distlock.service, dst: /usr/lib/systemd/system/distlock.service, file_info: {mode: 0644}}
