@@ -57,7 +57,7 @@ func newDebian(t *testing.T, dir string) *machine {
 	m.mount(dir, "/download", "", unix.MS_BIND, "")
 	m.sh(`mkdir -p /run/systemd/system
 		rm -f /var/lib/man-db/auto-update /usr/bin/sudo /usr/bin/systemctl # indexing the man pages is slow
-		printf '#!/bin/sh\nexec "$@"\n' >/usr/bin/sudo
+		printf '#!/bin/sh\nu=root; [ "$1" != -u ] || { u=$2; shift 2; }\nexec setpriv --reuid $u --regid $u --init-groups "$@"\n' >/usr/bin/sudo
 		printf '#!/bin/sh\necho "$*" >>/run/systemctl.log\n' >/usr/bin/systemctl
 		chmod +x /usr/bin/sudo /usr/bin/systemctl`)
 	return m

@@ -1,7 +1,8 @@
 //go:build linux
 
-// These tests install what the command builds, with the commands in docs/install.md. Run them with
-// `make installs`. They need root, but change nothing outside their own namespaces.
+// These tests install what the command builds, with the commands in docs/install.md and
+// docs/production.md. Run them with `make installs`. They need root, but change nothing outside
+// their own namespaces.
 package main
 
 import (
@@ -51,16 +52,16 @@ func buildAll(dir string) error {
 	return run([]string{"archive", "packages", "image"}, testVersion, host.arch, repeated)
 }
 
-// documented returns the shell block of a page that contains marker, with release URLs pointing
-// to /download.
+// documented returns the shell or YAML block of a page that contains marker, with release URLs
+// pointing to /download.
 func documented(t *testing.T, page, marker string) string {
 	t.Helper()
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
+	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
 		if strings.Contains(block[1], marker) {
 			return strings.ReplaceAll(block[1], homepage+"/releases/latest/download", "file:///download")
 		}
 	}
-	t.Fatalf("%s has no shell block with %q", page, marker)
+	t.Fatalf("%s has no block with %q", page, marker)
 	return ""
 }
 

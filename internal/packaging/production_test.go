@@ -1,0 +1,113 @@
+//go:build linux
+
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const guide = "docs/production.md"
+
+var members = []string{"lock1", "lock2", "lock3"}
+
+// TestProductionGuide follows docs/production.md on five machines, as a user who is not root.
+func TestProductionGuide(t *testing.T) {
+	t.Parallel()
+	machines := append([]string{"workstation", "app1"}, members...)
+	n := newNetwork(t, built.out, machines...)
+	for _, name := range machines {
+		n.sh(name, strings.ReplaceAll(documented(t, guide, "dpkg -i"), "amd64", host.arch))
+	}
+	n.follow("workstation", "cert init")
+	n.sh("workstation", "cat >policy.yaml <<'END'\n"+documented(t, guide, "# policy.yaml")+"END")
+	n.follow("workstation", "scp ")
+
+	stop := map[string]func(){}
+	for _, name := range members {
+		n.sh(name, "sudo tee /etc/distlock/distlock.yaml >/dev/null <<'END'\n"+documented(t, guide, "distlock.yaml on "+name)+"END")
+		if out := n.follow(name, "config check"); strings.Contains(out, "warning") {
+			t.Errorf("config check warns on %s:\n%s", name, out)
+		}
+		n.on(name).expectSystemctl("try-restart distlock.service", "enable --now distlock")
+		stop[name] = n.on(name).startUnit()
+	}
+	n.follow("workstation", "context add")
+	leader := n.healthyLeader()
+
+	n.runJobWithout(leader)
+	stop[leader]()
+	n.on("switch").sh("ip link set " + leader + " up")
+	stop[leader] = n.on(leader).startUnit()
+	n.healthyLeader()
+
+	n.signIn()
+	for _, name := range members {
+		stop[name]()
+	}
+}
+
+// sh runs a script as the login of a machine, and returns its output.
+func (n *network) sh(name, script string) string {
+	n.t.Helper()
+	m := n.on(name)
+	out := m.run(m.login(script))
+	n.t.Logf("%s$ %s\n%s", name, script, out)
+	return out
+}
+
+// follow runs the guide's block that contains marker.
+func (n *network) follow(name, marker string) string {
+	n.t.Helper()
+	return n.sh(name, documented(n.t, guide, marker))
+}
+
+// await repeats a command on the workstation until it succeeds. The limit only turns a hang into a report.
+func (n *network) await(command string) {
+	n.t.Helper()
+	n.sh("workstation", "until "+command+" >/dev/null 2>&1; do ((SECONDS < 120)) || { distlock doctor; exit 1; }; sleep 0.1; done")
+}
+
+// healthyLeader waits for all members, checks that the doctor finds no problem, and returns the leader.
+func (n *network) healthyLeader() string {
+	n.t.Helper()
+	n.await("distlock cluster status")
+	out := n.follow("workstation", "distlock doctor")
+	summary := regexp.MustCompile(`3 members, leader (\w+): 0 problems, \d+ hints?, 0 skipped`).FindStringSubmatch(out)
+	if summary == nil {
+		n.t.Fatalf("doctor printed:\n%swant three members, no problem and no skipped check", out)
+	}
+	return summary[1]
+}
+
+// runJobWithout runs the guide's job, and disconnects a member once the job has its lock. The job
+// lasts for two TTLs, so it finishes only if the other members renew its lease.
+func (n *network) runJobWithout(member string) {
+	n.t.Helper()
+	var out strings.Builder
+	job := n.on("app1").login(documented(n.t, guide, "distlock run"))
+	job.Stdout, job.Stderr = &out, &out
+	check(n.t, job.Start())
+	n.await("distlock lock check jobs/report --token 1")
+	n.on("switch").sh("ip link set " + member + " down")
+	if err := job.Wait(); err != nil || out.String() != "finished\n" {
+		n.t.Fatalf("without %s, the job ended with %v and printed %q, want only %q", member, err, out.String(), "finished\n")
+	}
+	contains(n.t, n.sh("workstation", "distlock lock get jobs/report"), "free")
+}
+
+// signIn sends every member the requests with which a browser loads the console and signs in.
+func (n *network) signIn() {
+	n.t.Helper()
+	documentedURL := regexp.MustCompile(`<(https://lock1\.[^>]+)>`).FindSubmatch(must(os.ReadFile(guide)))[1]
+	const curl, token = "curl -sS --cacert pki/ca.crt ", `-H "Authorization: Bearer $(cat admin.token)" `
+	for _, name := range members {
+		url := strings.Replace(string(documentedURL), "lock1", name, 1)
+		contains(n.t, n.sh("workstation", curl+"-f "+url+" | grep '<title>'"), "distlock")
+		contains(n.t, n.sh("workstation", curl+url+"/v1/locks/list"), "PERMISSION_DENIED")
+		contains(n.t, n.sh("workstation", curl+token+url+"/v1/cluster/who-am-i"), `"principal":"token:admin"`)
+		contains(n.t, n.sh("workstation", curl+token+url+"/v1/locks/list"), `"locks":[`)
+	}
+}
