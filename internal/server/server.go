@@ -272,4 +272,9 @@ func (s *Server) logStartup() {
 	if s.tls.clients.source() == nil && exposed {
 		s.cfg.Logger.Warn("listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1")
 	}
+	if s.isMember() {
+		if err := checkPeerListener(&s.cfg, s.replica.Forwarded().Addr()); err != nil {
+			s.cfg.Logger.Warn("settings probably do not work together", zap.Error(err))
+		}
+	}
 }
