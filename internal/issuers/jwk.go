@@ -12,7 +12,8 @@ import (
 
 const minRSABits, maxRSABits = 2048, 8192
 
-// jwk is a JSON Web Key as its issuer published it.
+// jwk is a JSON Web Key as its issuer published it. The nonstandard forms of SPIFFE, WSO2 and
+// Oracle are accepted, but were never tested with those issuers.
 type jwk map[string]any
 
 // publicFields are the fields that make up a public key, by key type.

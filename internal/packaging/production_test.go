@@ -13,10 +13,11 @@ const guide = "docs/production.md"
 
 var members = []string{"lock1", "lock2", "lock3"}
 
-// TestProductionGuide follows docs/production.md on five machines, as a user who is not root.
+// TestProductionGuide follows docs/production.md as a user who is not root, and then adds a member
+// as docs/security.md describes.
 func TestProductionGuide(t *testing.T) {
 	t.Parallel()
-	machines := append([]string{"workstation", "app1"}, members...)
+	machines := append([]string{"workstation", "app1", "lock4"}, members...)
 	n := newNetwork(t, built.out, machines...)
 	for _, name := range machines {
 		n.sh(name, strings.ReplaceAll(documented(t, guide, "dpkg -i"), "amd64", host.arch))
@@ -27,12 +28,7 @@ func TestProductionGuide(t *testing.T) {
 
 	stop := map[string]func(){}
 	for _, name := range members {
-		n.sh(name, "sudo tee /etc/distlock/distlock.yaml >/dev/null <<'END'\n"+documented(t, guide, "distlock.yaml on "+name)+"END")
-		if out := n.follow(name, "config check"); strings.Contains(out, "warning") {
-			t.Errorf("config check warns on %s:\n%s", name, out)
-		}
-		n.on(name).expectSystemctl("try-restart distlock.service", "enable --now distlock")
-		stop[name] = n.on(name).startUnit()
+		stop[name] = n.startMember(name, documented(t, guide, "distlock.yaml on "+name))
 	}
 	n.follow("workstation", "context add")
 	leader := n.healthyLeader()
@@ -44,9 +40,36 @@ func TestProductionGuide(t *testing.T) {
 	n.healthyLeader()
 
 	n.signIn()
-	for _, name := range members {
-		stop[name]()
+	stop["lock4"] = n.addMember()
+	for _, stopMember := range stop {
+		stopMember()
 	}
+}
+
+// startMember configures and starts a host that has received its files. The returned function stops it.
+func (n *network) startMember(name, config string) (stop func()) {
+	n.t.Helper()
+	n.sh(name, "sudo tee /etc/distlock/distlock.yaml >/dev/null <<'END'\n"+config+"END")
+	if out := n.follow(name, "config check"); strings.Contains(out, "warning") {
+		n.t.Errorf("config check warns on %s:\n%s", name, out)
+	}
+	n.on(name).expectSystemctl("try-restart distlock.service", "enable --now distlock")
+	return n.on(name).startUnit()
+}
+
+// addMember adds lock4 to the cluster. The returned function stops it.
+func (n *network) addMember() (stop func()) {
+	n.t.Helper()
+	const page = "docs/security.md"
+	n.sh("workstation", documented(n.t, page, "cert peer lock4"))
+	n.sh("workstation", strings.Replace(documented(n.t, guide, "scp "), strings.Join(members, " "), "lock4", 1))
+	config := strings.ReplaceAll(documented(n.t, guide, "distlock.yaml on lock1"), "lock1", "lock4")
+	join := regexp.MustCompile("`(join: [^`]+)`").FindSubmatch(must(os.ReadFile(page)))[1]
+	stop = n.startMember("lock4", regexp.MustCompile(`initial-cluster:(\n  - .*)+`).ReplaceAllString(config, string(join)))
+	n.sh("workstation", documented(n.t, page, "cluster add"))
+	n.await("distlock cluster members | grep 'lock4.*voter.*yes'")
+	contains(n.t, n.follow("workstation", "distlock doctor"), "4 members", " 0 problems")
+	return stop
 }
 
 // sh runs a script as the login of a machine, and returns its output.

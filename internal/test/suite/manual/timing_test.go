@@ -22,12 +22,9 @@ var postconditions = map[string]string{
 	"export DISTLOCK_ENDPOINTS=127.0.0.1:6441,127.0.0.1:6442,127.0.0.1:6443": "distlock cluster status >/dev/null",
 	"export DISTLOCK_ENDPOINTS=127.0.0.1:6451":                               "distlock cluster status >/dev/null",
 
-	// The new member has started, or has become a voter.
+	// The new member has become a voter.
 	"distlock serve --node-id n4 --data-dir d4 --port 6444 --http-address 127.0.0.1:6484 \\\n" +
 		"  --peer-address 127.0.0.1:6454 --join 127.0.0.1:6441 2>n4.log &": "distlock cluster members | grep -q 'n4.*voter.*yes'",
-	"distlock serve --config secure.yaml --peer-cert pki/n4.crt --peer-key pki/n4.key --node-id n4 --data-dir d4 \\\n" +
-		"  --port 6444 --http-address 127.0.0.1:6484 --peer-address 127.0.0.1:6454 --join 127.0.0.1:6441 2>n4.log &": "grep -q 'distlock serves' n4.log",
-	"distlock cluster add n4 127.0.0.1:6454 --tls-cert pki/ops.crt --tls-key pki/ops.key": "distlock cluster members --tls-cert pki/ops.crt --tls-key pki/ops.key | grep -q 'n4.*voter'",
 
 	// The grant has reached the member that will be recovered, or the watch.
 	"distlock lock acquire orders/42 --ttl 1h >/dev/null": "distlock lock get orders/42 --consistency stale | grep -q ^holds",
