@@ -121,7 +121,7 @@ chart: $(HELM_DIR) ## test the Helm chart's output; REWRITE=1 regenerates docs/d
 
 .PHONY: test-cluster
 test-cluster:
-	$(if $(DISTLOCK_TEST_KUBECONFIG),,$(error DISTLOCK_TEST_KUBECONFIG is not set: set it to the kubeconfig file of a test cluster (see docs/testing.md)))
+	$(if $(DISTLOCK_TEST_KUBECONFIG),,$(error DISTLOCK_TEST_KUBECONFIG is not set: set it to the kubeconfig file of a test cluster (see docs/dev/testing.md)))
 
 .PHONY: kubernetes
 kubernetes: test-cluster $(HELM_DIR) ## test the Helm chart on the cluster in DISTLOCK_TEST_KUBECONFIG, and the controller recipe (needs kubectl and micromamba)
@@ -160,7 +160,7 @@ test: ## run every test, and each exploration at its smallest size
 check: lint test ## lint and test; run this before pushing
 
 .PHONY: integration
-integration: test-cluster packages image installs dependency workers kubernetes recipes orms openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/testing.md)
+integration: test-cluster packages image installs dependency workers kubernetes recipes orms openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/dev/testing.md)
 	FULL=1 $(MAKE) python typescript
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.

@@ -48,10 +48,12 @@ contents:
   - {<<: *docdir, dst: /usr/share/doc/distlock/deploy/kubernetes}
   - {<<: *docdir, dst: /usr/share/doc/distlock/deploy/prometheus}
   - {<<: *docdir, dst: /usr/share/doc/distlock/deploy/systemd}
+  - {<<: *docdir, dst: /usr/share/doc/distlock/dev}
   # docs/examples is left out, because the examples build against a checkout and install files next to themselves.
   - {src: "docs/*.*", dst: /usr/share/doc/distlock/, file_info: {mode: 0644}}
   - {src: docs/console/, dst: /usr/share/doc/distlock/console, file_info: {mode: 0644}}
   - {src: docs/deploy/, dst: /usr/share/doc/distlock/deploy, file_info: {mode: 0644}}
+  - {src: docs/dev/, dst: /usr/share/doc/distlock/dev, file_info: {mode: 0644}}
   - {src: CHANGELOG.md, dst: /usr/share/doc/distlock/, file_info: {mode: 0644}}
   - {src: "${STAGE}/THIRD-PARTY-LICENSES", dst: /usr/share/doc/distlock/, expand: true, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/distlock/LICENSE, packager: rpm, type: license, file_info: {mode: 0644}}

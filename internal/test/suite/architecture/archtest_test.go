@@ -28,7 +28,7 @@ const module = "github.com/distlock/distlock"
 // allowedImports lists, for each package in this module, the other packages of the module that
 // its non-test code may import. Every package needs an entry, so that adding one is a
 // deliberate decision. Packages under internal/test are exempt and may import anything.
-// docs/architecture.md has a diagram.
+// docs/dev/architecture.md has a diagram.
 var allowedImports = map[string][]string{
 	"fence":                     {},
 	"fence/fencetest":           {"fence"},

@@ -17,7 +17,7 @@ import (
 // TestCluster follows docs/kubernetes.md on a real cluster.
 func TestCluster(t *testing.T) {
 	if os.Getenv(kubeconfigVariable) == "" {
-		t.Fatalf("%s is not set: set it to the kubeconfig file of a test cluster (see docs/testing.md)", kubeconfigVariable)
+		t.Fatalf("%s is not set: set it to the kubeconfig file of a test cluster (see docs/dev/testing.md)", kubeconfigVariable)
 	}
 	t.Run("workload identity", func(t *testing.T) { // long but mostly idle, so it does not wait for a turn
 		t.Parallel()

@@ -7,7 +7,7 @@
 //
 //	test -> helm, kubectl -> release (the members) <- client (a pod that holds a lock)
 //
-// docs/testing.md says how to provide the cluster. internal/test/suite/chart has the tests that need none.
+// docs/dev/testing.md says how to provide the cluster. internal/test/suite/chart has the tests that need none.
 package kubernetes
 
 import (

@@ -145,9 +145,9 @@ func TestRecoveryExampleIsConsistent(t *testing.T) {
 }
 
 // TestContributingReferencesExist checks that every file, test and make target mentioned in
-// docs/contributing.md exists.
+// docs/dev/contributing.md exists.
 func TestContributingReferencesExist(t *testing.T) {
-	text := read(t, "docs", "contributing.md")
+	text := read(t, "docs", "dev", "contributing.md")
 	names := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text, -1)
 	targets, tests := read(t, "Makefile"), 0
 	for _, m := range names {
@@ -211,7 +211,7 @@ func TestLinksResolve(t *testing.T) {
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/README.md", "*/DESIGN.md", "*/*/DESIGN.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/dev/*.md", "docs/*/README.md", ".github/*.md", "*/DESIGN.md", "*/*/DESIGN.md"} {
 		files, err := filepath.Glob(filepath.Join(repository, pattern))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v", pattern, err)
