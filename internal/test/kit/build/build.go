@@ -95,8 +95,9 @@ func run(dir, name string, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.Command(name, args...)
 	cmd.Dir, cmd.Stderr = dir, &stderr
-	// Match make build, even if the tests use cgo for the race detector. GOGC saves a third of the go command's time.
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOGC=400")
+	// Keep the flags and the cgo setting of go test, so that its compiled packages are reused.
+	// GOGC saves a third of the go command's time.
+	cmd.Env = append(os.Environ(), "GOGC=400")
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", cmd, err, &stderr)

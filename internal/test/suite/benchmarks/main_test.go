@@ -4,6 +4,8 @@
 package benchmarks
 
 import (
+	"flag"
+	"os"
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/porttest"
@@ -11,5 +13,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if flag.Lookup("test.bench").Value.String() == "" {
+		os.Exit(m.Run()) // only the benchmarks need a binary
+	}
 	process.Main(m, process.Suite{Ports: porttest.Benchmarks})
 }

@@ -76,7 +76,6 @@ func run(m *testing.M) int {
 		panic(err)
 	}
 	defer os.RemoveAll(binaries)
-	os.Setenv("CGO_ENABLED", "0") // match `make build`, even when these tests use cgo for the race detector
 	if documents, err = load(); err == nil {
 		err = buildPrograms()
 	}
