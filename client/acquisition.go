@@ -385,7 +385,7 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 		}
 	}
 	switch _, lost := errors.AsType[*LostError](err); {
-	case isFinal(err), lost, errors.Is(err, ErrClosed):
+	case isRejected(err), lost, errors.Is(err, ErrClosed):
 	case callerCtx.Err() != nil: // a server that had queued the request would have responded by now
 		return nil, &notAcquiredError{c.conns.asUnavailable(err), callerCtx.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):

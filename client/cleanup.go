@@ -64,7 +64,7 @@ func (t *task) receiverAway(err error) bool {
 
 // needsFallback reports whether a handover failed permanently and the lock is still held.
 func (t *task) needsFallback(err error) bool {
-	return t.fallback != nil && isFinal(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
+	return t.fallback != nil && isRejected(err) && !t.receiverAway(err) && !errors.Is(err, ErrNotHeld) && !errors.Is(err, ErrLeaseGone)
 }
 
 // send delivers a task on the caller's goroutine, retrying until the server responds or ctx
@@ -148,7 +148,7 @@ func (q *cleanup) run() {
 // attempt sends a task once, and reports whether it is done.
 func (q *cleanup) attempt(t *task) bool {
 	in := cmp.Or(t.cluster, q.conns.cluster.Load())
-	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isFinal)
+	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isRejected)
 	switch id := answer.GetGrant().GetLeaseId(); {
 	case id != 0:
 		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})

@@ -292,6 +292,10 @@ func outcomeOf(err error) reason.Outcome {
 // may have taken effect or may still do so.
 func isFinal(err error) bool { return outcomeOf(err) == reason.Final }
 
+// isRejected is like isFinal, but includes a feature level that is too low, which may last until an
+// upgrade. The caller should stop asking for the feature, but must still clean up earlier attempts.
+func isRejected(err error) bool { return isFinal(err) || withReason(err, reason.LevelTooLow) != nil }
+
 // mayHaveRun reports whether the server may have executed a failed attempt.
 func mayHaveRun(err error) bool { return !isUnsent(err) && outcomeOf(toError(err)) == reason.Unknown }
 

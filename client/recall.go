@@ -74,7 +74,7 @@ func (c *Client) replace(ctx context.Context, w *wait, names []string, owner str
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return nil
-		case isFinal(err):
+		case isRejected(err):
 			return err
 		}
 		pause := pollInterval

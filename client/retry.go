@@ -118,7 +118,7 @@ func (r *retries) interrupted(ctx context.Context, err error) error {
 	}
 	causedByContext := e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled
 	if !causedByContext {
-		if isFinal(e) {
+		if isRejected(e) {
 			return e
 		}
 		r.last.add(r.conn.endpoint, e)

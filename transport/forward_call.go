@@ -160,7 +160,7 @@ func (c *forwardedCall) mayBeOpen(err error) bool {
 	switch why := reasonForClient(err); {
 	case c.retried:
 		return true
-	case why == reason.NotLeader:
+	case why == reason.NotLeader, why == reason.LevelTooLow:
 		return c.waited
 	case why == reason.ResourceExhausted: // a limit applies before the request is queued
 		return false

@@ -148,6 +148,7 @@ func TestRejectedRetryMeansUnknownOutcome(t *testing.T) {
 		}{
 			{lease.ErrStopping, ReasonOutcomeUnknown},
 			{lease.ErrLogFailed, ReasonOutcomeUnknown},
+			{&levelError{4}, ReasonOutcomeUnknown},
 			{&lease.ExhaustedError{What: "pending commands", Max: 1}, ReasonOutcomeUnknown},
 			{&lease.Refusal{Reason: machine.ReasonExhausted, Field: "leases", Limit: 1}, ReasonExhausted}, // checked for an earlier attempt first
 		} {

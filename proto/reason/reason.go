@@ -1,5 +1,6 @@
 // Package reason lists the machine-readable reasons of the API's errors, and answers the question
 // that every retry depends on: did the request take effect? docs/api.md describes each reason.
+// The tests of every client read reasons.json, which TestTableFileIsUpToDate generates from this package.
 package reason
 
 import (
@@ -16,7 +17,8 @@ const (
 	// Unknown means that the request may have taken effect, or may still do so.
 	Unknown Outcome = iota
 	// NotExecuted means that this attempt had no effect, and that another may succeed. An
-	// earlier attempt may have taken effect, and an Acquire that is already queued stays queued.
+	// earlier attempt may have taken effect. An Acquire that waits is the exception: a leader that
+	// is deposed, stops or fails ends the call, but the request stays queued and may be granted.
 	NotExecuted
 	// Final means that the server has rejected the request.
 	Final
@@ -81,6 +83,7 @@ var table = map[string]struct {
 	Stopping:          {codes.Unavailable, NotExecuted},
 	LogFailed:         {codes.Unavailable, NotExecuted},
 	IssuerUnavailable: {codes.Unavailable, NotExecuted},
+	LevelTooLow:       {codes.Unavailable, NotExecuted},
 
 	Superseded:       {codes.Aborted, Unknown},
 	OutcomeUnknown:   {codes.Unavailable, Unknown},
@@ -116,7 +119,6 @@ var table = map[string]struct {
 	DeadlockUnknown:    {codes.ResourceExhausted, Final},
 	TokensExhausted:    {codes.ResourceExhausted, Final},
 	OutOfRange:         {codes.OutOfRange, Final},
-	LevelTooLow:        {codes.Unavailable, Final},
 	LockNotDeclared:    {codes.NotFound, Final},
 	LockDeclared:       {codes.AlreadyExists, Final},
 	ClockDisagrees:     {codes.Aborted, Final},

@@ -10,6 +10,8 @@ final class AttemptFailure extends DistlockException {
     enum Kind {
         /** The server may have executed the request. */
         UNKNOWN,
+        /** The server did not execute the request. A request that waits may be queued even so. */
+        NOT_EXECUTED,
         /** The request did not reach a server. */
         UNSENT,
         /** The request had no effect, and a retry at the same endpoint would fail in the same way. */
@@ -28,6 +30,11 @@ final class AttemptFailure extends DistlockException {
         super(reason, message);
         this.kind = kind;
         this.cluster = cluster;
+    }
+
+    /** A leader that is deposed or stops returns an error to the requests that wait, but they stay queued. */
+    boolean mayHaveTakenEffect(boolean waits) {
+        return kind == Kind.UNKNOWN || (waits && kind == Kind.NOT_EXECUTED);
     }
 
     /** Reports whether a connection was refused or broke, as opposed to an error response. */

@@ -90,13 +90,13 @@ final class Call implements AutoCloseable {
             try {
                 return new Reply(await(attempt.response()), attempt.sent(), attempt.cluster());
             } catch (AttemptFailure e) {
-                delivered = deliveredBefore || e.kind == AttemptFailure.Kind.UNKNOWN;
+                delivered = deliveredBefore || e.mayHaveTakenEffect(waits);
                 if (e.kind == AttemptFailure.Kind.PERMANENT) {
                     unusable.add(attempt.endpoint());
                 } else {
                     unusable.remove(attempt.endpoint());
                     // A wait may have been working until it failed.
-                    boolean mayHaveQueued = waits && e.kind == AttemptFailure.Kind.UNKNOWN && !session.servers.isSuspect(attempt);
+                    boolean mayHaveQueued = waits && e.mayHaveTakenEffect(true) && !session.servers.isSuspect(attempt);
                     warnIfUnreachable(mayHaveQueued ? session.now() : attempt.sent());
                 }
             } catch (Failures.Refusal e) {

@@ -18,7 +18,9 @@ import javax.net.ssl.SSLException;
 final class Failures {
     private static final int DEADLINE_EXCEEDED = 4;
     private static final int UNAVAILABLE = 14;
-    private static final Set<String> RETRYABLE = Set.of("SUPERSEDED", "CANCELED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER");
+    private static final Set<String> NOT_EXECUTED =
+            Set.of("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "LEVEL_TOO_LOW", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER");
+    private static final Set<String> INTERRUPTED = Set.of("SUPERSEDED", "CANCELED");
     private static final Set<Integer> PROXY_STATUSES = Set.of(408, 429, 499);
 
     private Failures() {}
@@ -32,9 +34,10 @@ final class Failures {
         String reason = failure.text("reason");
         String message = failure.text("message");
         long code = failure.number("code");
-        if (code == UNAVAILABLE || code == DEADLINE_EXCEEDED || RETRYABLE.contains(reason)) {
-            // Even after NOT_LEADER a request may be queued, because a deposed leader returns that to its waiters.
-            return new AttemptFailure(AttemptFailure.Kind.UNKNOWN, reason, message, failure.object("metadata").text("cluster"));
+        boolean notExecuted = NOT_EXECUTED.contains(reason);
+        if (notExecuted || code == UNAVAILABLE || code == DEADLINE_EXCEEDED || INTERRUPTED.contains(reason)) {
+            var kind = notExecuted ? AttemptFailure.Kind.NOT_EXECUTED : AttemptFailure.Kind.UNKNOWN;
+            return new AttemptFailure(kind, reason, message, failure.object("metadata").text("cluster"));
         }
         return switch (reason) {
             case "LOCK_HELD", "WAIT_TIMEOUT" -> new NotAcquiredException(reason, message);
