@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/distlock/distlock/internal/featurelevel"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 
 	"github.com/distlock/distlock/proto/reason"
@@ -29,20 +30,15 @@ type levelRequirement struct {
 // anyReportedLevel is the requirement for features that exist in every server that reports
 // a level. The first build reports none. Later builds reject a request themselves if their
 // cluster's level is too low for it.
-const anyReportedLevel = 1
-
-const (
-	holdLimitsLevel = 10
-	minHoldsLevel   = 11
-)
+const anyReportedLevel = featurelevel.First
 
 // requiredLevels lists the requests and fields that the first server build lacks. A field
 // added in a later build requires that build's highest level, unless it is safe to ignore.
 var requiredLevels = map[string]levelRequirement{
 	"AcquireRequest.attempt":       {}, // the server undoes the request when its call ends
 	"AcquireRequest.permits":       {anyReportedLevel, "permits"},
-	"AcquireRequest.hold_at_most":  {holdLimitsLevel, "maximum hold times"},
-	"AcquireRequest.hold_at_least": {minHoldsLevel, "minimum hold times"},
+	"AcquireRequest.hold_at_most":  {featurelevel.HoldLimits, "maximum hold times"},
+	"AcquireRequest.hold_at_least": {featurelevel.MinHolds, "minimum hold times"},
 	"AcquireRequest.hold_limits":   {}, // the server sets no maximum hold time
 	"ReleaseRequest.request_id":    {}, // a late retry may get an error that the hold has ended
 	"ReleaseRequest.to_lease_id":   {anyReportedLevel, "handovers"},

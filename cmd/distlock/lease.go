@@ -16,6 +16,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 func leaseCommand() *cobra.Command {
@@ -245,7 +246,7 @@ func leaseRevokeCommand() *cobra.Command {
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "revoked lease %d\n", id)
 			if request.Reason != "" {
-				warnIfReasonDropped(cmd.Context(), c, revokeReasonLevel)
+				warnIfReasonDropped(cmd.Context(), c, featurelevel.RevokeReasons)
 			}
 			return nil
 		}),

@@ -17,6 +17,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/escape"
+	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 // releaseFlags holds the flags of `lock release`, `lock break` and `lock recall`.
@@ -137,13 +138,10 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 		fmt.Fprintf(out, "%s %s\n", verb, output.Printable(name))
 	}
 	if f.reason != "" {
-		warnIfReasonDropped(ctx, c, breakReasonLevel)
+		warnIfReasonDropped(ctx, c, featurelevel.BreakReasons)
 	}
 	return nil
 }
-
-// The feature levels from which a break and a revocation have a reason.
-const breakReasonLevel, revokeReasonLevel = 11, 12
 
 func warnIfReasonDropped(ctx context.Context, c *client.Client, level uint32) {
 	s, err := c.Admin().Status(ctx)

@@ -6,6 +6,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/distlock/distlock/internal/featurelevel"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -18,7 +19,7 @@ func init() {
 			if err != nil || method != pb.ClusterService_Status_FullMethodName || proto.Unmarshal(response, &s) != nil {
 				return response, err
 			}
-			s.Level = breakReasonLevel - 1
+			s.Level = featurelevel.BreakReasons - 1
 			return proto.Marshal(&s)
 		})
 	}

@@ -11,14 +11,12 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 // With --hold-at-least, a run asks the server for a minimum hold time, and also stays alive for
 // that long. Scripts may rely on the exit time, and it is the only protection if the server cannot
 // enforce the time.
-
-// minHoldLevel is the feature level from which a server supports minimum hold times.
-const minHoldLevel = 11
 
 // minHoldSlack lets the server's timer fire first, so that the lock is free when the run exits.
 const minHoldSlack = 20 * time.Millisecond
@@ -37,7 +35,7 @@ func (r *runner) probeMinHold(ctx context.Context, c *client.Client) (bool, erro
 		switch {
 		case r.acquireTimeout > 0 && errors.Is(err, client.ErrUnavailable):
 			return false, err
-		case err != nil, s.Level >= minHoldLevel:
+		case err != nil, s.Level >= featurelevel.MinHolds:
 			return true, nil
 		case s.Leader != "": // a member without a leader may not have applied its log yet
 			return false, nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 // Level selects the commands, rules and snapshot format of a machine. All
@@ -16,28 +17,25 @@ import (
 // differs. The results and bytes of a released level must never change.
 type Level uint32
 
-// The levels, and what each one added.
+// The levels. Package featurelevel says what each one added.
 const (
-	FirstLevel      Level = 1
-	LevelBounds     Level = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
-	LevelMarks      Level = 3  // Mark and Clear; replicas keep digests, and check data directory IDs
-	levelCreated    Level = 4  // Lock.Created; clock 0 releases nothing
-	levelPrincipals Level = 5  // a lease belongs to the principal that created it
-	LevelRecalls    Level = 6  // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
-	LevelApart      Level = 7  // Caller.Apart
-	levelGrace      Level = 8  // Grace; the longest TTL is recorded
-	levelFairMemory Level = 9  // a busy principal does not evict other principals' tombstones
-	LevelHoldLimits Level = 10 // Acquire.AtMost, ExpireHold; slots
-	levelSlotLists  Level = 11 // SlotListKey
-	LevelUnused     Level = 12 // Abandon.Unused; a minimum hold time records its grant
-
-	LevelBreakReasons = levelSlotLists // ForceRelease.Reason
-	LevelMinHolds     = levelSlotLists // Acquire.AtLeast
-	LevelLastReleases = LevelUnused    // replicas save each group's last release beside a snapshot
-
-	LevelRevokeReasons = LevelUnused // RevokeLease.Reason
-
-	NewestLevel Level = 12
+	FirstLevel         Level = featurelevel.First
+	LevelBounds        Level = featurelevel.Bounds
+	LevelMarks         Level = featurelevel.Marks
+	levelCreated       Level = featurelevel.Created
+	levelPrincipals    Level = featurelevel.Principals
+	LevelRecalls       Level = featurelevel.Recalls
+	LevelApart         Level = featurelevel.Apart
+	levelGrace         Level = featurelevel.Grace
+	levelFairMemory    Level = featurelevel.FairMemory
+	LevelHoldLimits    Level = featurelevel.HoldLimits
+	levelSlotLists     Level = featurelevel.SlotLists
+	LevelUnused        Level = featurelevel.Unused
+	LevelBreakReasons  Level = featurelevel.BreakReasons
+	LevelMinHolds      Level = featurelevel.MinHolds
+	LevelLastReleases  Level = featurelevel.LastReleases
+	LevelRevokeReasons Level = featurelevel.RevokeReasons
+	NewestLevel        Level = featurelevel.Newest
 )
 
 // Level returns the machine's level.

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 // TestProgramsAreFormatted checks that the Go programs in the docs are formatted with gofmt.
@@ -118,14 +120,11 @@ func TestStatusFieldsAreDocumented(t *testing.T) {
 // TestLevelsAreDocumented checks that the table of feature levels in docs/backup.md ends with
 // the newest level.
 func TestLevelsAreDocumented(t *testing.T) {
-	newest := regexp.MustCompile(`NewestLevel Level = (\d+)`).FindStringSubmatch(read(t, "lease", "machine", "level.go"))
-	if newest == nil {
-		t.Fatal("the newest level was not found")
-	}
+	newest := strconv.Itoa(featurelevel.Newest)
 	_, table, _ := strings.Cut(read(t, "docs", "backup.md"), "\n| Level | What it added |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
-	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest[1]+" | ") {
-		t.Errorf("the table in docs/backup.md does not end with level %s: %q", newest[1], rows[len(rows)-1])
+	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest+" | ") {
+		t.Errorf("the table in docs/backup.md does not end with level %s: %q", newest, rows[len(rows)-1])
 	}
 }
 

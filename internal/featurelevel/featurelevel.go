@@ -1,0 +1,30 @@
+// Package featurelevel numbers the feature levels of a cluster, for the server, the Go client and
+// the commands. lease/machine/level.go implements what differs between them.
+package featurelevel
+
+// The levels, and what each one added. A released level never changes.
+const (
+	First      = 1
+	Bounds     = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
+	Marks      = 3  // Mark and Clear; replicas keep digests, and check data directory IDs
+	Created    = 4  // Lock.Created; clock 0 releases nothing
+	Principals = 5  // a lease belongs to the principal that created it
+	Recalls    = 6  // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
+	Apart      = 7  // Caller.Apart
+	Grace      = 8  // Grace; the longest TTL is recorded
+	FairMemory = 9  // a busy principal does not evict other principals' tombstones
+	HoldLimits = 10 // Acquire.AtMost, ExpireHold; slots
+	SlotLists  = 11 // SlotListKey
+	Unused     = 12 // Abandon.Unused; a minimum hold time records its grant
+
+	// Newest is the highest level that this build supports.
+	Newest = Unused
+)
+
+// Features that share a level with one of those above.
+const (
+	BreakReasons  = SlotLists // ForceRelease.Reason
+	MinHolds      = SlotLists // Acquire.AtLeast
+	LastReleases  = Unused    // replicas save each group's last release beside a snapshot
+	RevokeReasons = Unused    // RevokeLease.Reason
+)
