@@ -34,13 +34,345 @@ COUNT         ?= 6
 BASE          ?= $(shell git diff --quiet HEAD && echo HEAD~1 || echo HEAD)
 SCALE         ?= 1000000
 
+# A line that starts with ##@ is the heading of the targets below it.
 .PHONY: help
-help: ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "%-16s %s\n", $$1, $$2}'
+help:
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", gap, substr($$0, 5); gap = "\n"} /^[a-z-]+:.*## / {printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
+##@ Everyday
 
 .PHONY: build
 build: ## build the distlock binary
 	$(GO) build -o distlock ./cmd/distlock
+
+.PHONY: test
+test: ## run every test, and each exploration at its smallest size
+	$(GO) test ./...
+
+.PHONY: check
+check: lint test ## lint and test; run this before pushing
+
+.PHONY: lint
+lint: ## run gofmt, go vet and staticcheck
+	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); test -z "$$files" || { echo "gofmt -w these:" $$files; exit 1; }
+	$(GO) vet -tags alerts,dependency,helm,mcp,model,original,promises,recipes,upgrade ./...
+	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
+	$(GO) vet -C internal/packaging .
+	GOGC=300 $(GO) run $(STATICCHECK) ./...
+
+$(BUF_INSTALLED):
+	python3 -m venv $(TOOLS)/buf-venv
+	$(TOOLS)/buf-venv/bin/pip install -q --disable-pip-version-check $(BUF)
+	ln -sf buf-venv/bin/buf $(TOOLS)/buf
+	touch $@
+
+.PHONY: generate
+generate: $(BUF_INSTALLED) ## generate the protobuf and gRPC code (needs python3-venv)
+	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GEN_GO)
+	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GRPC)
+	cd proto && PATH=$(TOOLS):$$PATH buf lint
+	cd proto && PATH=$(TOOLS):$$PATH buf generate
+	client/python/generate.sh $(TOOLS)/python-generate
+
+##@ Other checks and upkeep
+
+$(GOLANGCI_DIR):
+	micromamba create -y -q -p $@ -c conda-forge $(GOLANGCI)
+
+# The cache is per checkout, because it records absolute paths.
+lint-new: export GOLANGCI_LINT_CACHE := $(GOLANGCI_DIR)/cache
+
+.PHONY: lint-new
+lint-new: $(GOLANGCI_DIR) ## check the complexity and line length of new code in every module (needs micromamba and the git history)
+	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do \
+	  (cd $$(dirname $$module) && $(GOLANGCI_DIR)/bin/golangci-lint run) || exit; \
+	done
+
+.PHONY: typecheck-platforms
+typecheck-platforms: ## type-check for macOS and Windows
+	GOGC=400 $(GO) run ./internal/test/cmd/typecheck darwin windows
+
+.PHONY: check-generated
+check-generated: generate ## fail if the generated code is out of date
+	@test -z "$$(git status --porcelain proto client/python/src)" || { git --no-pager diff proto client/python/src; echo "run 'make generate' and commit"; exit 1; }
+
+.PHONY: tidy
+tidy: ## run go mod tidy in every module; do this after changing the main module's requirements
+	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do $(GO) mod tidy -C $$(dirname $$module) || exit; done
+
+##@ Suites that .ci/run adds to make test
+
+# Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
+RACE := ./internal/supervise ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
+	./internal/history ./lease ./transport/... ./client ./internal/bound ./internal/gateway ./internal/replica/peer
+
+# Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
+RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
+	TestContendedFloodIsFullyAccountedFor TestHistoryMatchesOracle TestSizeLimit TestShortHoldsAreCountedAtHighRates TestFileLeavesRoomForTheLog \
+	TestTimersBeyondTheWheel TestWheelMatchesList TestWatchFromHistory TestRenewalSpansSeveralMessages TestFollowerCatchesUpOnLargeEntries \
+	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics \
+	TestWitnessReportsDuringSignalStorm TestManyConcurrentShortHoldsAreCounted TestPageSizeIsLimited TestRenewManyLeases TestLeaseWithManyLocks \
+	TestFlippedBitsAreNeverServed TestTornTail TestTornSeal TestSnapshotThresholdSurvivesRestarts TestOriginalListsOnlyDeclaredLocks
+
+# -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
+# timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
+.PHONY: race
+race: ## run the race detector (needs gcc)
+	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' \
+	  -gcflags=github.com/hashicorp/raft=-race=false -gcflags=github.com/hashicorp/go-msgpack/...=-race=false \
+	  -skip "^($$(echo $(RACE_SKIP) | tr ' ' '|'))$$" $(RACE)
+
+.PHONY: compatibility
+compatibility: ## check that every release's data, programs and clients still work (needs the git history, python3-grpcio and Node.js 20 with npm)
+	$(GO) test -tags promises -count=1 ./internal/test/suite/compatibility
+
+# SHORT=1 runs 200 rounds of random pauses instead of 1,000, and omits the benchmark comparison and the longest races.
+SHORT       ?=
+SHORT_FLAGS := -short -skip '^TestBenchBeside$$|MeetsTheContract/(MariaDB|SQLite)/^Concurrent$$'
+
+.PHONY: stores
+stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-pytest, python3-redis)
+	cd internal/test/suite/stores && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(if $(SHORT),$(SHORT_FLAGS)) ./...
+
+# The directory for the screenshots in docs/console.md. If it is empty, none are taken.
+SHOTS ?=
+
+.PHONY: console
+console: ## test the console in a real browser (needs Debian's chromium-headless-shell, or Chromium); SHOTS=docs/console regenerates the screenshots
+	cd internal/test/suite/console && $(GO) vet ./... && \
+	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -timeout 20m -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
+
+.PHONY: original-protocol
+original-protocol: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
+	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/suite/e2e
+
+RULES := docs/deploy/prometheus
+
+.PHONY: alerts
+alerts: ## check the Prometheus rules and trigger each alert with its fault (needs promtool from Debian's prometheus package)
+	@command -v promtool >/dev/null || { echo "promtool not found: install Prometheus, for example Debian's prometheus package"; exit 1; }
+	promtool check rules $(RULES)/alerts.yml
+	promtool test rules $(RULES)/*_test.yml
+	$(GO) test -tags alerts -count=1 -run TestEveryAlertFires ./internal/server
+
+MCP_SDK := mcp==2.4.1
+
+.PHONY: mcp
+mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
+	test -x $(TOOLS)/mcp/bin/mcp || { python3 -m venv $(TOOLS)/mcp && $(TOOLS)/mcp/bin/pip install -q --no-compile $(MCP_SDK); }
+	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/suite/e2e
+
+.PHONY: macos-code
+macos-code: ## test the code that macOS uses, on Linux
+	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/run
+
+$(HELM_DIR):
+	micromamba create -y -q -p $@ -c conda-forge $(HELM)
+
+.PHONY: chart
+chart: $(HELM_DIR) ## test the Helm chart's output; REWRITE=1 regenerates docs/deploy/kubernetes (needs micromamba)
+	PATH="$(HELM_DIR)/bin:$$PATH" $(GO) test -tags helm -vet=off -count=1 ./internal/test/suite/chart $(if $(REWRITE),-args -rewrite)
+
+# make lint covers docs/examples/job.
+.PHONY: examples
+examples: ## run the Go programs in docs/examples and the guarded writes in the manual (needs curl and postgresql)
+	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet .
+	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 -skip ^TestWorkers ./examples
+
+##@ Clients
+
+.PHONY: python
+python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
+	client/python/check.sh $(TOOLS)/python-client $(CURDIR)/distlock
+
+PYTHON_DRIVERS := aiosqlite asyncpg django pg8000 'psycopg[binary]' psycopg2-binary sqlalchemy
+
+.PHONY: python-integration
+python-integration: ## test the Python SQL guards with asyncpg, psycopg, pg8000, Django and SQLAlchemy (needs postgresql, pgbouncer, python3-venv)
+	test -x $(TOOLS)/python-drivers/bin/pytest || { python3 -m venv $(TOOLS)/python-drivers && $(TOOLS)/python-drivers/bin/pip install -q --no-compile grpcio protobuf pytest $(PYTHON_DRIVERS); }
+	cd internal/test/suite/stores && PYTHON_WITH_DRIVERS=$(TOOLS)/python-drivers/bin/python $(GO) test -vet=off -count=1 -timeout 5m -v -run '^TestPythonDrivers$$' .
+
+.PHONY: typescript
+typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server)
+	client/typescript/check.sh $(TOOLS)/typescript $(CURDIR)/distlock
+
+.PHONY: java
+java: build ## build, analyze and test the Java client's core (needs JDK 17 with Maven)
+	client/java/check.sh $(TOOLS)/java $(CURDIR)/distlock
+
+.PHONY: java-integration
+java-integration: build ## test ShedLock, Spring, the JDBC guard and docs/java.md; installs the artifacts in ~/.m2 (needs JDK 17 with Maven, postgresql)
+	client/java/integration.sh $(CURDIR)/distlock $$($(VERSIONS) current)
+
+.PHONY: conformance
+conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks, and HTTP=1 selects the HTTP API (see client/conformance/README.md)
+	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http))
+
+##@ Integration with third-party tools
+
+INTEGRATION := packages image package-installs client-installs workers kubernetes recipes orms openapi model stores \
+	python-integration java-integration python typescript
+
+.PHONY: integration
+integration: ## run the suites that drive third-party tools, and list those that fail; INTEGRATION selects some (see docs/dev/testing.md)
+	@failed=; skipped=; \
+	for suite in $(INTEGRATION); do \
+	  if test $$suite = kubernetes && test -z "$(DISTLOCK_TEST_KUBECONFIG)"; then skipped=1; continue; fi; \
+	  printf '\n== make %s\n' $$suite; \
+	  FULL=1 $(MAKE) --no-print-directory $$suite || failed="$$failed $$suite"; \
+	done; \
+	echo; \
+	test -z "$$skipped" || echo "skipped kubernetes: set DISTLOCK_TEST_KUBECONFIG to the kubeconfig file of a test cluster to run it"; \
+	test -z "$$failed" || { echo "failed:$$failed"; echo "to repeat them, run: make integration INTEGRATION='$${failed# }'"; exit 1; }; \
+	echo "no suite failed"
+
+.PHONY: package-installs
+package-installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces, and the arm64 binary under QEMU (needs root, curl, lintian, qemu-user-static, rpm, systemd)
+	cd internal/packaging && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
+
+.PHONY: client-installs
+client-installs: ## install the Go and Python clients as another project would, and acquire a lock with each (needs python3-venv)
+	$(GO) test -tags dependency -count=1 -v ./internal/test/suite/dependency
+
+.PHONY: recipes
+recipes: ## test docs/recipes.md with the real tools, installed in your cache directory (needs curl, default-jre-headless, maven, python3-venv and micromamba)
+	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
+
+.PHONY: orms
+orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
+	cd internal/test/suite/orms && $(GO) vet . && $(GO) test -vet=off -count=1 -timeout 15m .
+
+WORKERS := docs/examples/workers
+
+# The linters run last, because they need the packages that the workers install.
+.PHONY: workers
+workers: ## install both clients with pip and npm, then run and lint docs/examples/workers (needs postgresql, python3-venv and Node.js 20 with npm)
+	cd internal/test/suite/stores && $(GO) test -tags examples -vet=off -count=1 -run ^TestWorkers ./examples
+	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
+	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
+	$(TOOLS)/examples/bin/mypy --strict --cache-dir $(TOOLS)/examples/cache --python-executable $(WORKERS)/.venv/bin/python $(WORKERS)/worker.py
+	cd client/typescript && node_modules/.bin/eslint --stdin --stdin-filename test/worker.mts <../../$(WORKERS)/worker.mts
+
+# Compile the Kubernetes libraries without optimization, to save build time. The flags are passed in
+# GOFLAGS, because a test builds the controller of docs/recipes.md.
+KUBE_FLAGS := '-gcflags=k8s.io/...=-N -l -dwarf=false' '-gcflags=sigs.k8s.io/controller-runtime/...=-N -l -dwarf=false'
+
+.PHONY: test-cluster
+test-cluster:
+	$(if $(DISTLOCK_TEST_KUBECONFIG),,$(error DISTLOCK_TEST_KUBECONFIG is not set: set it to the kubeconfig file of a test cluster (see docs/dev/testing.md)))
+
+.PHONY: kubernetes
+kubernetes: test-cluster $(HELM_DIR) ## test the Helm chart on the cluster in DISTLOCK_TEST_KUBECONFIG, and the controller recipe (needs kubectl and micromamba)
+	cd internal/test/suite/kubernetes && export GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" PATH="$(HELM_DIR)/bin:$$PATH" && $(GO) vet . && \
+	  DISTLOCK_TEST_KUBECONFIG="$(abspath $(DISTLOCK_TEST_KUBECONFIG))" $(GO) test -vet=off -count=1 -timeout 20m -v .
+
+EXAMPLES   ?= 50
+# The seed for generating examples. If it is empty, every run uses different examples.
+SEED       ?=
+OPENAPI_AT ?= 127.0.0.1:7900
+
+.PHONY: openapi
+openapi: build ## test the HTTP API against its OpenAPI document with valid and invalid requests, EXAMPLES per call (needs python3-venv)
+	test -x $(TOOLS)/python/bin/schemathesis || { python3 -m venv $(TOOLS)/python && $(TOOLS)/python/bin/pip install -q --no-compile $(SCHEMATHESIS); }
+	./distlock --in-memory --address 127.0.0.1 --port 0 --http-address $(OPENAPI_AT) --audit-log /dev/null --log-level error & pid=$$!; \
+	  cd $(TOOLS)/python && PYTHONPATH=$(CURDIR)/internal/gateway/testdata SCHEMATHESIS_HOOKS=schemathesis_hooks PYTHONDONTWRITEBYTECODE=1 \
+	  bin/schemathesis run http://$(OPENAPI_AT)/openapi.json \
+	    --wait-for-schema 30 $(if $(SEED),--seed $(SEED)) --max-examples $(EXAMPLES) --request-timeout 10 \
+	    --checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,negative_data_rejection,unsupported_method; \
+	  code=$$?; kill $$pid; wait $$pid; exit $$code
+
+.PHONY: model
+model: ## check the Promela models of the lease protocol exhaustively; LARGE=1 adds the searches that take minutes (needs spin and gcc)
+	$(GO) test -tags model -vet=off -count=1 -timeout 1h -v ./internal/test/suite/model $(if $(LARGE),-args -large)
+
+##@ Long searches for bugs
+
+# The last commit at feature level 1. Every newer build must be able to upgrade from it.
+OLD ?= 6658922
+
+.PHONY: upgrade-test
+upgrade-test: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
+	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
+
+# The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
+BUDGET ?= 2h
+ONLY   ?=
+
+.PHONY: explore
+explore: ## search random schedules for bugs for BUDGET
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '$(ONLY)'
+
+.PHONY: check-explorations
+check-explorations: ## fail unless the explorations have passed for this tree
+	$(GO) run ./internal/test/cmd/explorer -check
+
+.PHONY: explore-agreement
+explore-agreement: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio, Node.js 20 with npm, and JDK 17 with Maven)
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^believe'
+
+.PHONY: explore-attacks
+explore-attacks: ## test servers against a single hostile peer for BUDGET
+	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^hostile'
+
+.PHONY: mutants
+mutants: ## plant each known bug and run the tests that must catch it; an interrupted run resumes
+	$(GO) run ./internal/test/cmd/mutants $(MUTANTS)
+
+##@ Benchmarks and experiments
+
+.PHONY: bench
+bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare them
+	rm -rf .bench && mkdir .bench && git worktree prune && git worktree add --detach .bench/base $(BASE)
+	cd .bench/base && $(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -count $(COUNT) $(BENCHED) | tee ../before.txt
+	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -count $(COUNT) $(BENCHED) | tee .bench/after.txt
+	git worktree remove --force .bench/base
+	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
+
+# More flags for make compare, such as "-only cluster", "-only faults -faults A,H", "-only crowd -holders 5000" or "-only capacity".
+# See internal/test/cmd/compare.
+COMPARE ?=
+
+.PHONY: compare
+compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server)
+	mkdir -p .bench
+	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .
+	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
+
+.PHONY: compare-test
+compare-test: ## vet and test the harness of make compare, without measuring
+	cd internal/test/cmd/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
+
+# More flags for make lostupdates, such as "-seed 2 -rounds 3". See internal/test/cmd/lostupdates.
+LOSTUPDATES ?=
+
+.PHONY: lostupdates
+lostupdates: build ## count the updates that distlock, etcd and Redis lose under the same faults (needs root, etcd 3.7, iproute2, postgresql, redis-server)
+	$(GO) build -C internal/test/cmd/lostupdates -o $(TOOLS)/lostupdates .
+	$(TOOLS)/lostupdates -distlock ./distlock $(LOSTUPDATES)
+
+.PHONY: lostupdates-test
+lostupdates-test: ## vet and test the checkers of make lostupdates, without running the experiment
+	cd internal/test/cmd/lostupdates && $(GO) vet . && $(GO) test -vet=off -count=1 .
+
+.PHONY: bench-memory
+bench-memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server
+	for kept in "--in-memory" "--data-dir"; do \
+	  dir=$$(mktemp -d); [ $$kept = --in-memory ] || kept="$$kept $$dir"; \
+	  ./distlock --run-async $$kept --address 127.0.0.1 --port 50151 --http-address none --metrics-address localhost:50152 --pprof --log-level error & pid=$$!; sleep 25; \
+	  ./distlock bench keepalive --no-echo --endpoints localhost:50151 --metrics http://localhost:50152/metrics \
+	    --leases $(LEASES) --ttl 20m --every 10m --duration 40s 2>/dev/null | grep "bytes of"; \
+	  code=$$?; kill $$pid; wait $$pid; rm -rf $$dir; [ $$code = 0 ] || exit $$code; \
+	done
+
+.PHONY: bench-scale
+bench-scale: build ## benchmark one lock among many, then keep SCALE leases with one lock each alive over 100 connections
+	$(GO) test -run '^$$' -bench AcquireRelease -benchmem ./lease/machine
+	dir=$$(mktemp -d); ./distlock --run-async --data-dir $$dir --port 50151 --metrics-address localhost:50152 --pprof & pid=$$!; sleep 1; \
+	  ./distlock bench keepalive --no-echo --endpoints localhost:50151 --metrics http://localhost:50152/metrics \
+	    --leases $(SCALE) --connections 100 --ttl 30s --every 20s --duration 60s; \
+	  code=$$?; kill $$pid; wait $$pid; rm -rf $$dir; exit $$code
+
+##@ Releases
 
 ARCH ?= $(shell $(GO) env GOHOSTARCH)
 VERSIONS := internal/packaging/version.sh
@@ -103,312 +435,3 @@ packages: $(NFPM_INSTALLED) ## build the .deb and .rpm for ARCH into dist/
 .PHONY: image
 image: ## build the container image for ARCH into dist/
 	@$(PACKAGING) image
-
-.PHONY: installs
-installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces, and the arm64 binary under QEMU (needs root, curl, lintian, qemu-user-static, rpm, systemd)
-	cd internal/packaging && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
-
-# Compile the Kubernetes libraries without optimization, to save build time. The flags are passed in
-# GOFLAGS, because a test builds the controller of docs/recipes.md.
-KUBE_FLAGS := '-gcflags=k8s.io/...=-N -l -dwarf=false' '-gcflags=sigs.k8s.io/controller-runtime/...=-N -l -dwarf=false'
-
-$(HELM_DIR):
-	micromamba create -y -q -p $@ -c conda-forge $(HELM)
-
-.PHONY: chart
-chart: $(HELM_DIR) ## test the Helm chart's output; REWRITE=1 regenerates docs/deploy/kubernetes (needs micromamba)
-	PATH="$(HELM_DIR)/bin:$$PATH" $(GO) test -tags helm -vet=off -count=1 ./internal/test/suite/chart $(if $(REWRITE),-args -rewrite)
-
-.PHONY: test-cluster
-test-cluster:
-	$(if $(DISTLOCK_TEST_KUBECONFIG),,$(error DISTLOCK_TEST_KUBECONFIG is not set: set it to the kubeconfig file of a test cluster (see docs/dev/testing.md)))
-
-.PHONY: kubernetes
-kubernetes: test-cluster $(HELM_DIR) ## test the Helm chart on the cluster in DISTLOCK_TEST_KUBECONFIG, and the controller recipe (needs kubectl and micromamba)
-	cd internal/test/suite/kubernetes && export GOFLAGS="$$GOFLAGS $(KUBE_FLAGS)" PATH="$(HELM_DIR)/bin:$$PATH" && $(GO) vet . && \
-	  DISTLOCK_TEST_KUBECONFIG="$(abspath $(DISTLOCK_TEST_KUBECONFIG))" $(GO) test -vet=off -count=1 -timeout 20m -v .
-
-.PHONY: dependency
-dependency: ## install the Go and Python clients as another project would, and acquire a lock with each (needs python3-venv)
-	$(GO) test -tags dependency -count=1 -v ./internal/test/suite/dependency
-
-.PHONY: recipes
-recipes: ## test docs/recipes.md with the real tools, installed in your cache directory (needs curl, default-jre-headless, maven, python3-venv and micromamba)
-	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
-
-.PHONY: orms
-orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
-	cd internal/test/suite/orms && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/orms && $(GO) vet . && $(GO) test -vet=off -count=1 -timeout 15m .
-
-MCP_SDK := mcp==2.4.1
-
-.PHONY: mcp
-mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
-	test -x $(TOOLS)/mcp/bin/mcp || { python3 -m venv $(TOOLS)/mcp && $(TOOLS)/mcp/bin/pip install -q --no-compile $(MCP_SDK); }
-	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/suite/e2e
-
-.PHONY: portable
-portable: ## test the code that macOS uses, on Linux
-	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/run
-
-.PHONY: test
-test: ## run every test, and each exploration at its smallest size
-	$(GO) test ./...
-
-.PHONY: check
-check: lint test ## lint and test; run this before pushing
-
-.PHONY: integration
-integration: test-cluster packages image installs dependency workers kubernetes recipes orms openapi model stores python-integration java-integration ## run the suites that drive third-party tools, which .ci/run omits; required for a release (see docs/dev/testing.md)
-	FULL=1 $(MAKE) python typescript
-
-# Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
-RACE := ./internal/supervise ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
-	./internal/history ./lease ./transport/... ./client ./internal/bound ./internal/gateway ./internal/replica/peer
-
-# Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
-RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
-	TestContendedFloodIsFullyAccountedFor TestHistoryMatchesOracle TestSizeLimit TestShortHoldsAreCountedAtHighRates TestFileLeavesRoomForTheLog \
-	TestTimersBeyondTheWheel TestWheelMatchesList TestWatchFromHistory TestRenewalSpansSeveralMessages TestFollowerCatchesUpOnLargeEntries \
-	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics \
-	TestWitnessReportsDuringSignalStorm TestManyConcurrentShortHoldsAreCounted TestPageSizeIsLimited TestRenewManyLeases TestLeaseWithManyLocks \
-	TestFlippedBitsAreNeverServed TestTornTail TestTornSeal TestSnapshotThresholdSurvivesRestarts TestOriginalListsOnlyDeclaredLocks
-
-# -cpu 1 is needed because Go 1.26 gives all timers in a synctest bubble one race context, so two threads that fire
-# timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
-.PHONY: race
-race: ## run the race detector (needs gcc)
-	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' \
-	  -gcflags=github.com/hashicorp/raft=-race=false -gcflags=github.com/hashicorp/go-msgpack/...=-race=false \
-	  -skip "^($$(echo $(RACE_SKIP) | tr ' ' '|'))$$" $(RACE)
-
-.PHONY: promises
-promises: ## check that every release's data, programs and clients still work (needs the git history, python3-grpcio and Node.js 20 with npm)
-	$(GO) test -tags promises -count=1 ./internal/test/suite/compatibility
-
-# SHORT=1 runs 200 rounds of random pauses instead of 1,000, and omits the benchmark comparison and the longest races.
-SHORT       ?=
-SHORT_FLAGS := -short -skip '^TestBenchBeside$$|MeetsTheContract/(MariaDB|SQLite)/^Concurrent$$'
-
-.PHONY: stores
-stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-pytest, python3-redis)
-	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/stores && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(if $(SHORT),$(SHORT_FLAGS)) ./...
-
-# The directory for the screenshots in docs/console.md. If it is empty, none are taken.
-SHOTS ?=
-
-.PHONY: console
-console: ## test the console in a real browser (needs Debian's chromium-headless-shell, or Chromium); SHOTS=docs/console regenerates the screenshots
-	cd internal/test/suite/console && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/console && $(GO) vet ./... && \
-	  bash -o pipefail -c "$(GO) test -vet=off -count=1 -timeout 20m -v ./... $(if $(SHOTS),-run TestAccessibility -args -shots $(abspath $(SHOTS))) | grep -v '^=== '"
-
-.PHONY: original
-original: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
-	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/suite/e2e
-
-RULES := docs/deploy/prometheus
-
-.PHONY: alerts
-alerts: ## check the Prometheus rules and trigger each alert with its fault (needs promtool from Debian's prometheus package)
-	@command -v promtool >/dev/null || { echo "promtool not found: install Prometheus, for example Debian's prometheus package"; exit 1; }
-	promtool check rules $(RULES)/alerts.yml
-	promtool test rules $(RULES)/*_test.yml
-	$(GO) test -tags alerts -count=1 -run TestEveryAlertFires ./internal/server
-
-.PHONY: lint
-lint: ## run gofmt, go vet and staticcheck
-	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); test -z "$$files" || { echo "gofmt -w these:" $$files; exit 1; }
-	$(GO) vet -tags alerts,dependency,helm,mcp,model,original,promises,recipes,upgrade ./...
-	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
-	$(GO) vet -C internal/packaging .
-	GOGC=300 $(GO) run $(STATICCHECK) ./...
-
-$(GOLANGCI_DIR):
-	micromamba create -y -q -p $@ -c conda-forge $(GOLANGCI)
-
-# The cache is per checkout, because it records absolute paths.
-lint-new: export GOLANGCI_LINT_CACHE := $(GOLANGCI_DIR)/cache
-
-.PHONY: lint-new
-lint-new: $(GOLANGCI_DIR) ## check the complexity and line length of new code in every module (needs micromamba and the git history)
-	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do \
-	  (cd $$(dirname $$module) && $(GOLANGCI_DIR)/bin/golangci-lint run) || exit; \
-	done
-
-.PHONY: elsewhere
-elsewhere: ## type-check for macOS and Windows
-	GOGC=400 $(GO) run ./internal/test/cmd/typecheck darwin windows
-
-.PHONY: python
-python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
-	client/python/check.sh $(TOOLS)/python-client $(CURDIR)/distlock
-
-PYTHON_DRIVERS := aiosqlite asyncpg django pg8000 'psycopg[binary]' psycopg2-binary sqlalchemy
-
-.PHONY: python-integration
-python-integration: ## test the Python SQL guards with asyncpg, psycopg, pg8000, Django and SQLAlchemy (needs postgresql, pgbouncer, python3-venv)
-	test -x $(TOOLS)/python-drivers/bin/pytest || { python3 -m venv $(TOOLS)/python-drivers && $(TOOLS)/python-drivers/bin/pip install -q --no-compile grpcio protobuf pytest $(PYTHON_DRIVERS); }
-	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/stores && PYTHON_WITH_DRIVERS=$(TOOLS)/python-drivers/bin/python $(GO) test -vet=off -count=1 -timeout 5m -v -run '^TestPythonDrivers$$' .
-
-.PHONY: typescript
-typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server)
-	client/typescript/check.sh $(TOOLS)/typescript $(CURDIR)/distlock
-
-.PHONY: java
-java: build ## build, analyze and test the Java client, without its adapters' slow cases (needs JDK 17 with Maven)
-	client/java/check.sh $(TOOLS)/java $(CURDIR)/distlock
-
-.PHONY: java-integration
-java-integration: build ## test ShedLock, Spring, the JDBC guard, docs/java.md and the Spring Boot example; installs the artifacts in ~/.m2 (needs JDK 17 with Maven, postgresql)
-	client/java/integration.sh $(CURDIR)/distlock $$($(VERSIONS) current)
-
-# make lint covers docs/examples/job.
-.PHONY: examples
-examples: ## run the Go programs in docs/examples and the guarded writes in the manual (needs curl and postgresql)
-	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet . # tidy it after changing the main module's requirements
-	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 -skip ^TestWorkers ./examples
-
-WORKERS := docs/examples/workers
-
-# The linters run last, because they need the packages that the workers install.
-.PHONY: workers
-workers: ## install both clients with pip and npm, then run and lint docs/examples/workers (needs postgresql, python3-venv and Node.js 20 with npm)
-	cd internal/test/suite/stores && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/suite/stores && $(GO) test -tags examples -vet=off -count=1 -run ^TestWorkers ./examples
-	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
-	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
-	$(TOOLS)/examples/bin/mypy --strict --cache-dir $(TOOLS)/examples/cache --python-executable $(WORKERS)/.venv/bin/python $(WORKERS)/worker.py
-	cd client/typescript && node_modules/.bin/eslint --stdin --stdin-filename test/worker.mts <../../$(WORKERS)/worker.mts
-
-.PHONY: conformance
-conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks, and HTTP=1 selects the HTTP API (see client/conformance/README.md)
-	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http))
-
-$(BUF_INSTALLED):
-	python3 -m venv $(TOOLS)/buf-venv
-	$(TOOLS)/buf-venv/bin/pip install -q --disable-pip-version-check $(BUF)
-	ln -sf buf-venv/bin/buf $(TOOLS)/buf
-	touch $@
-
-.PHONY: generate
-generate: $(BUF_INSTALLED) ## generate the protobuf and gRPC code (needs python3-venv)
-	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GEN_GO)
-	GOBIN=$(TOOLS) $(GO) install $(PROTOC_GRPC)
-	cd proto && PATH=$(TOOLS):$$PATH buf lint
-	cd proto && PATH=$(TOOLS):$$PATH buf generate
-	client/python/generate.sh $(TOOLS)/python-generate
-
-.PHONY: check-generated
-check-generated: generate ## fail if the generated code is out of date
-	@test -z "$$(git status --porcelain proto client/python/src)" || { git --no-pager diff proto client/python/src; echo "run 'make generate' and commit"; exit 1; }
-
-EXAMPLES   ?= 50
-# The seed for generating examples. If it is empty, every run uses different examples.
-SEED       ?=
-OPENAPI_AT ?= 127.0.0.1:7900
-
-.PHONY: openapi
-openapi: build ## test the HTTP API against its OpenAPI document with valid and invalid requests, EXAMPLES per call (needs python3-venv)
-	test -x $(TOOLS)/python/bin/schemathesis || { python3 -m venv $(TOOLS)/python && $(TOOLS)/python/bin/pip install -q --no-compile $(SCHEMATHESIS); }
-	./distlock --in-memory --address 127.0.0.1 --port 0 --http-address $(OPENAPI_AT) --audit-log /dev/null --log-level error & pid=$$!; \
-	  cd $(TOOLS)/python && PYTHONPATH=$(CURDIR)/internal/gateway/testdata SCHEMATHESIS_HOOKS=schemathesis_hooks PYTHONDONTWRITEBYTECODE=1 \
-	  bin/schemathesis run http://$(OPENAPI_AT)/openapi.json \
-	    --wait-for-schema 30 $(if $(SEED),--seed $(SEED)) --max-examples $(EXAMPLES) --request-timeout 10 \
-	    --checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,negative_data_rejection,unsupported_method; \
-	  code=$$?; kill $$pid; wait $$pid; exit $$code
-
-# The last commit at feature level 1. Every newer build must be able to upgrade from it.
-OLD ?= 6658922
-
-.PHONY: upgrade
-upgrade: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
-	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
-
-# The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
-BUDGET ?= 2h
-ONLY   ?=
-
-.PHONY: explore
-explore: ## search random schedules for bugs for BUDGET
-	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '$(ONLY)'
-
-.PHONY: explored
-explored: ## fail unless the explorations have passed for this tree
-	$(GO) run ./internal/test/cmd/explorer -check
-
-.PHONY: believe
-believe: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio, Node.js 20 with npm, and JDK 17 with Maven)
-	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^believe'
-
-.PHONY: hostile
-hostile: ## test servers against a single hostile peer for BUDGET
-	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^hostile'
-
-.PHONY: model
-model: ## check the Promela models of the lease protocol exhaustively; LARGE=1 adds the searches that take minutes (needs spin and gcc)
-	$(GO) test -tags model -vet=off -count=1 -timeout 1h -v ./internal/test/suite/model $(if $(LARGE),-args -large)
-
-.PHONY: mutants
-mutants: ## plant each known bug and run the tests that must catch it; an interrupted run resumes
-	$(GO) run ./internal/test/cmd/mutants $(MUTANTS)
-
-.PHONY: bench
-bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare them
-	rm -rf .bench && mkdir .bench && git worktree prune && git worktree add --detach .bench/base $(BASE)
-	cd .bench/base && $(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -count $(COUNT) $(BENCHED) | tee ../before.txt
-	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -count $(COUNT) $(BENCHED) | tee .bench/after.txt
-	git worktree remove --force .bench/base
-	$(GO) run $(BENCHSTAT) .bench/before.txt .bench/after.txt
-
-# More flags for make compare, such as "-only cluster", "-only faults -faults A,H", "-only crowd -holders 5000" or "-only capacity".
-# See internal/test/cmd/compare.
-COMPARE ?=
-
-.PHONY: compare
-compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server)
-	mkdir -p .bench
-	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
-	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .
-	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
-
-.PHONY: compare-test
-compare-test: ## vet and test the harness of make compare, without measuring
-	cd internal/test/cmd/compare && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/cmd/compare && $(GO) vet . && $(GO) test -vet=off -count=1 .
-
-# More flags for make lostupdates, such as "-seed 2 -rounds 3". See internal/test/cmd/lostupdates.
-LOSTUPDATES ?=
-
-.PHONY: lostupdates
-lostupdates: build ## count the updates that distlock, etcd and Redis lose under the same faults (needs root, etcd 3.7, iproute2, postgresql, redis-server)
-	cd internal/test/cmd/lostupdates && $(GO) mod tidy # pick up the main module's requirements
-	$(GO) build -C internal/test/cmd/lostupdates -o $(TOOLS)/lostupdates .
-	$(TOOLS)/lostupdates -distlock ./distlock $(LOSTUPDATES)
-
-.PHONY: lostupdates-test
-lostupdates-test: ## vet and test the checkers of make lostupdates, without running the experiment
-	cd internal/test/cmd/lostupdates && $(GO) mod tidy # pick up the main module's requirements
-	cd internal/test/cmd/lostupdates && $(GO) vet . && $(GO) test -vet=off -count=1 .
-
-.PHONY: memory
-memory: build ## measure the memory used by LEASES idle leases with one lock each, on an in-memory and a durable server
-	for kept in "--in-memory" "--data-dir"; do \
-	  dir=$$(mktemp -d); [ $$kept = --in-memory ] || kept="$$kept $$dir"; \
-	  ./distlock --run-async $$kept --address 127.0.0.1 --port 50151 --http-address none --metrics-address localhost:50152 --pprof --log-level error & pid=$$!; sleep 25; \
-	  ./distlock bench keepalive --no-echo --endpoints localhost:50151 --metrics http://localhost:50152/metrics \
-	    --leases $(LEASES) --ttl 20m --every 10m --duration 40s 2>/dev/null | grep "bytes of"; \
-	  code=$$?; kill $$pid; wait $$pid; rm -rf $$dir; [ $$code = 0 ] || exit $$code; \
-	done
-
-.PHONY: scale
-scale: build ## benchmark one lock among many, then keep SCALE leases with one lock each alive over 100 connections
-	$(GO) test -run '^$$' -bench AcquireRelease -benchmem ./lease/machine
-	dir=$$(mktemp -d); ./distlock --run-async --data-dir $$dir --port 50151 --metrics-address localhost:50152 --pprof & pid=$$!; sleep 1; \
-	  ./distlock bench keepalive --no-echo --endpoints localhost:50151 --metrics http://localhost:50152/metrics \
-	    --leases $(SCALE) --connections 100 --ttl 30s --every 20s --duration 60s; \
-	  code=$$?; kill $$pid; wait $$pid; rm -rf $$dir; exit $$code

@@ -21,5 +21,4 @@ node --test --test-timeout=600000 --test-reporter=spec --test-concurrency=2 buil
 program="node $PWD/build/out/test/program.mjs"
 (cd ../conformance && "$tools/conformance" -test.timeout 5m -test.parallel 8 -http -program "$program" -without fork)
 cd ../../internal/test/suite/stores
-${GO:-go} mod tidy # pick up the main module's requirements
 ${GO:-go} test -vet=off -count=1 -tags typescript -run '^TestTypeScript' .

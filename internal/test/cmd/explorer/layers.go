@@ -62,7 +62,7 @@ var layers = append([]layer{
 	test("history", 6, time.Minute, "internal/test/suite/faults", "TestHistoryMatchesOracle"),
 	test("soak", 8, 3*time.Minute, "internal/test/suite/faults", "TestSoak"),
 	test("hostile", 8, 5*time.Minute, "internal/test/suite/faults", "TestAttacks|TestAttackHTTP"),
-	{"upgrade", 3, 3 * time.Minute, "make upgrade"},
+	{"upgrade", 3, 3 * time.Minute, "make upgrade-test"},
 	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/cmd/mutants -within $TIME"},
 }, fuzzers()...)
 

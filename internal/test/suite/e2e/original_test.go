@@ -23,7 +23,7 @@ const python = "/usr/bin/python3"
 
 // TestOriginalProtocol tests the original Python tool's protocol with an independent client:
 // Debian's python3-grpcio, with stubs that python3-grpc-tools generates from our copy of the proto
-// file. It is behind the "original" build tag because it needs those packages; see `make original`.
+// file. It is behind the "original" build tag because it needs those packages; see `make original-protocol`.
 func TestOriginalProtocol(t *testing.T) {
 	for _, mode := range [][]string{nil, {"--run-async"}} {
 		t.Run("serve "+strings.Join(mode, " "), func(t *testing.T) {

@@ -172,6 +172,21 @@ func TestContributingReferencesExist(t *testing.T) {
 	}
 }
 
+// TestMentionedTargetsExist checks every make command in backquotes, in any file but the changelog.
+func TestMentionedTargetsExist(t *testing.T) {
+	out, err := exec.Command("git", "-C", repository, "grep", "-noE", "`make [a-z-]+", "--", ":!CHANGELOG.md", ":!*/pages_test.go").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	targets := read(t, "Makefile")
+	for line := range strings.Lines(string(out)) {
+		words := strings.Fields(line)
+		if !strings.Contains(targets, "\n"+words[len(words)-1]+":") {
+			t.Errorf("the Makefile has no such target: %s", line)
+		}
+	}
+}
+
 // TestLinksResolve checks that every relative link points to an existing file and heading.
 func TestLinksResolve(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#([^)]+))?\)`)
