@@ -5,8 +5,9 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 5 * * 1" # vulnerabilities are published without any change here
+    - cron: "17 5 * * 1" # vulnerabilities and third-party tools change without a commit here
   workflow_dispatch:
+  workflow_call: # before a release
 
 permissions:
   contents: read
@@ -42,8 +43,35 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: .ci/run
+
+  # This job skips the Kubernetes suite, which the next one runs.
+  integration:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: buildpack-deps:bookworm-scm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Make root the owner, as git and pip require
+        run: chown -R root:root "$GITHUB_WORKSPACE" "$HOME"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v3
+      - run: .ci/install lintian man-db qemu-user-static rpm spin systemd
+      - run: make integration
 
   kubernetes:
     runs-on: ubuntu-24.04
@@ -58,7 +86,7 @@ jobs:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
           cache-dependency-path: "**/go.sum"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - name: Create a cluster that has the image # the runner has kind and kubectl
         run: |
           make image
