@@ -1,42 +1,35 @@
-// Package client is the Go client for distlock. It acquires locks, renews their
-// leases in the background, and notifies the caller of a loss. When a lease cannot
-// be renewed, the client reports the loss before the server can grant the lock to
-// another client.
+// Package client is the Go client for distlock. [Client.Do] runs a function while it holds a
+// lock. This one writes a file through a guard, which rejects the write if a newer holder has
+// already written:
 //
-// # Clocks
+//	locks, err := client.New([]string{"localhost:50051"})
+//	if err != nil {
+//		return err
+//	}
+//	defer locks.Close()
+//	guard, err := filefence.New(".")
+//	if err != nil {
+//		return err
+//	}
+//	return locks.Do(ctx, "report.txt", func(ctx context.Context, lock *client.Lock) error {
+//		return guard.Write(ctx, "report.txt", lock.Pass(), filefence.Bytes([]byte("done\n"), 0o644))
+//	})
 //
-// The client considers a lock held for five sixths of the TTL, measured from the
-// moment it sent the last acknowledged renewal. The server counts the full TTL from
-// the moment it received that renewal. The client's deadline therefore passes before
-// the server grants the lock again, even while NTP slews the two clocks by 8.3% in
-// opposite directions. Clock readings are never compared across machines. On Linux,
-// macOS and Windows the client's clock counts time spent suspended, but it does not
-// count time during which a host pauses a virtual machine.
+// Do waits for the lock, renews its lease in the background, and releases it when the function
+// returns. If the lock is lost, Do cancels the function's context and returns the reason.
+// Use [Client.Acquire] and [Lock.Release] for a lock that outlives one function.
 //
-// Deadlines alone cannot prevent a late write: a process can be paused between
-// checking its lock and writing. To reject such a write, the resource must check the
-// lock's fencing token (see package fence).
+// # Losing a lock
 //
-// # Structure
+// When a lease cannot be renewed, the client reports the loss before the server can grant the
+// lock to another client. It considers a lock held for five sixths of the TTL, measured from
+// the moment it sent the last acknowledged renewal. The machines' clocks need not agree. On
+// Linux, macOS and Windows the client counts time spent suspended, but it does not count time
+// during which a host pauses a virtual machine.
 //
-// A Client delegates to three components, each with its own state, mutex and
-// goroutines. A component calls only those listed above it, except through
-// serverEvents and renewal.addCleanup:
-//
-//	connections  endpoints, streams, retries, liveness checks, the cluster ID
-//	renewal      sessions (leases), their locks and deadlines, queued requests
-//	cleanup      requests and leases that must still be abandoned or released
-//
-// Acquire creates an acquisition and registers it with renewal, which keeps its
-// queue position alive. connections.retry sends the attempts, normally on the
-// current connection's stream. A grant becomes a Lock in a session, after a
-// verification if it is doubtful (grant.go). renewal renews the session (report.go),
-// and ends it or its locks when a deadline passes (deadline.go). Release ends the
-// session before it sends anything. If the outcome of an Acquire or Release is
-// unknown, a cleanup task resolves it in the background.
-//
-// The lock order for mutexes is connections, cleanup, renewal. No mutex is held
-// during a network call or a user callback.
+// Deadlines alone cannot prevent a late write, because a process can be paused between checking
+// its lock and writing. Only a guard at the resource rejects such a write. Package fence and its
+// subpackages have guards for files, SQL databases, Redis, HTTP and gRPC.
 package client
 
 import (
