@@ -202,3 +202,12 @@ def test_call_waits_for_the_level_to_rise(monkeypatch: pytest.MonkeyPatch) -> No
         stub.refuses = lambda: True
         with pytest.raises(distlock.LevelTooLowError, match="permits need level 6"):
             client.lock("a", limit=8, permits=5).acquire()
+
+
+def test_request_is_abandoned_when_a_retry_finds_the_level_too_low(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(servers, "LEVEL_TIMEOUT", 0.1)
+    stub = Stub(1, lambda: True)
+    with stub.serve() as endpoint, distlock.Client(endpoint) as client:
+        with pytest.raises(distlock.LevelTooLowError):
+            client.lock("a", limit=8, permits=5).acquire()
+    assert stub.calls["Abandon"] == 1

@@ -73,8 +73,9 @@ class Attempts:
         if is_definite(error):
             if self.request.HasField("hold_at_least"):  # an earlier attempt may have closed the locks
                 return self.request.attempt > 1
-            # A retry can be rejected for its credentials or arguments while the first attempt is still queued.
-            return self.request.attempt > 1 and isinstance(error, (DeniedError, InvalidError, UnauthenticatedError))
+            # A retry can be rejected for its credentials, arguments or feature level while the first attempt is still queued.
+            too_low = isinstance(error, DistlockError) and error.reason == "LEVEL_TOO_LOW"
+            return self.request.attempt > 1 and (isinstance(error, (DeniedError, InvalidError, UnauthenticatedError)) or too_low)
         return not is_unsent(error)
 
     def abandon(self) -> "asyncio.Task[None]":

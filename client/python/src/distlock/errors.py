@@ -240,7 +240,7 @@ def _not_free(lock: pb.Obstacle) -> str:
     return f'lock "{lock.name}" is not free: {why}'
 
 
-# Reasons that leave the outcome unknown. The Go client has the same list.
+# Reasons that do not settle a request. tests/test_outcomes.py checks both lists against the server's.
 _INDEFINITE = ("", "CANCELED", "CANCELLED", "INTERNAL", "LOST", "OUTCOME_UNKNOWN", "RESOURCE_EXHAUSTED")
 
 
@@ -248,11 +248,11 @@ def is_definite(error: BaseException) -> bool:
     """Reports whether an error is the server's final response. If not, the request may have been
     executed.
     """
-    return isinstance(error, DistlockError) and not isinstance(error, UnavailableError) and error.reason not in _INDEFINITE
+    return isinstance(error, DistlockError) and not isinstance(error, (TransientError, UnavailableError)) and error.reason not in _INDEFINITE
 
 
 # Reasons that guarantee that the request was not executed.
-_NOT_EXECUTED = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER", "LEVEL_TOO_LOW")
+_NOT_EXECUTED = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER", "LEVEL_TOO_LOW", "RESOURCE_EXHAUSTED")
 
 
 def may_have_executed(error: DistlockError) -> bool:
