@@ -281,7 +281,7 @@ func (p *testFiles) unreliable(ci string) []string {
 // TestNoTestIsSkipped rejects tests that skip or that adapt to the machine's load. Such a test
 // can stop checking anything without being noticed.
 func TestNoTestIsSkipped(t *testing.T) {
-	ci, err := os.ReadFile(filepath.Join(root(t), ".ci", "run"))
+	ci, err := os.ReadFile(filepath.Join(root(t), ".ci", "install"))
 	if err != nil {
 		t.Fatal(err)
 	}
