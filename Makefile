@@ -197,11 +197,11 @@ typescript: build ## build, lint and test the TypeScript client (needs Node.js 2
 	client/typescript/check.sh $(TOOLS)/typescript $(CURDIR)/distlock
 
 .PHONY: java
-java: build ## build, analyze and test the Java client's core (needs JDK 17 with Maven)
+java: build ## build, analyze and test the Java client, without its adapters' slow cases (needs JDK 17 with Maven)
 	client/java/check.sh $(TOOLS)/java $(CURDIR)/distlock
 
 .PHONY: java-integration
-java-integration: build ## test ShedLock, Spring, the JDBC guard and docs/java.md; installs the artifacts in ~/.m2 (needs JDK 17 with Maven, postgresql)
+java-integration: build ## test ShedLock, Spring, the JDBC guard, docs/java.md and the Spring Boot example; installs the artifacts in ~/.m2 (needs JDK 17 with Maven, postgresql)
 	client/java/integration.sh $(CURDIR)/distlock $$($(VERSIONS) current)
 
 .PHONY: conformance

@@ -9,4 +9,4 @@ mvn -B -ntp -Dstyle.color=never -Dbinary="$binary" -pl spring -Dboot.version=3.5
 rm -rf consumer/target
 mvn -B -ntp -q -f consumer -Ddistlock.version="$version" compile dependency:copy-dependencies
 cd ../../internal/test/suite/stores
-${GO:-go} test -vet=off -count=1 -tags java -run '^TestJava' -v .
+${GO:-go} test -vet=off -count=1 -tags java -timeout 20m -run '^TestJava' -v . ./spring

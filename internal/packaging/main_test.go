@@ -1,7 +1,8 @@
 //go:build linux
 
-// These tests install what the command builds, with the commands in docs/install.md. Run them with
-// `make package-installs`. They need root, but change nothing outside their own namespaces.
+// These tests install what the command builds, with the commands in docs/install.md and
+// docs/production.md. Run them with `make package-installs`. They need root, but change nothing outside
+// their own namespaces.
 package main
 
 import (
