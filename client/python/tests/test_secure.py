@@ -20,7 +20,7 @@ bindings: [{role: orders, principals: ["cert:billing", "token:ci"]}]
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tuple[Path, Tuple[str, str]]]:
-    """Creates the files described in docs/security.md, and yields their directory and the endpoints."""
+    """Creates certificates, a policy and tokens."""
     here = tmp_path_factory.mktemp("pki")
 
     def run(*args: str) -> str:
