@@ -8,6 +8,9 @@
 //
 // The single-server comparison runs `distlock bench` beside Redis and etcd.
 //
+// The language comparison runs the Python, TypeScript and Java clients beside a Redis lock in the same language. Both servers
+// sync every write. It builds and lints its programs first, and must run in the repository's root.
+//
 // The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
 // settings. Package slowdisk delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
 // then the systems take turns in every round. Clients connect to the leader, and create their sessions (leases)
@@ -113,11 +116,11 @@ func parseFlags() *options {
 		faults:       faultIDs(),
 		tlsModes:     []bool{false, true},
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, faults, crowd or capacity")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, faults, crowd or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
-	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single, 20s for faults)")
+	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single, 1s for languages, 20s for faults)")
 	flag.Func("distlock", "distlock binary as `'[NAME=]PATH [SERVER FLAGS]'`; repeat it to compare binaries in clusters", o.addBuild)
 	subsetFlag("systems", &o.systems)
 	subsetFlag("faults", &o.faults)
@@ -187,8 +190,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single", "faults", "crowd", "capacity"}, o.only):
-		return errors.New("-only must be cluster, single, faults, crowd or capacity")
+	case !slices.Contains([]string{"", "cluster", "single", "languages", "faults", "crowd", "capacity"}, o.only):
+		return errors.New("-only must be cluster, single, languages, faults, crowd or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -238,6 +241,11 @@ func compare(ctx context.Context, o *options) error {
 	}
 	if selected("single") {
 		if err := produce(ctx, o, "single", measureSingle); err != nil {
+			return err
+		}
+	}
+	if selected("languages") {
+		if err := produce(ctx, o, "languages", measureLanguages); err != nil {
 			return err
 		}
 	}

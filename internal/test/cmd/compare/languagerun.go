@@ -1,0 +1,122 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// measure starts both servers and a copy of the program for each, and returns the program's rows.
+func (p program) measure(ctx context.Context, o *options, d time.Duration) ([]languageRow, error) {
+	dir, err := dataDir()
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	ports, err := freePorts(3)
+	if err != nil {
+		return nil, err
+	}
+	grpcPort, httpPort, redisPort := ports[0], ports[1], ports[2]
+	distlockPort := grpcPort
+	if p.http {
+		distlockPort = httpPort
+	}
+	var drivers [2]*driver
+	for i, s := range []struct {
+		system string
+		port   int
+		args   []string
+	}{
+		{"distlock", distlockPort, slices.Concat([]string{o.builds[0].path, "--run-async", "--address", "127.0.0.1", "--port", fmt.Sprint(grpcPort),
+			"--http-address", loopback(httpPort), "--data-dir", dir + "/distlock"}, o.builds[0].flags)},
+		{"redis", redisPort, []string{"redis-server", "--bind", "127.0.0.1", "--port", fmt.Sprint(redisPort),
+			"--dir", dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}},
+	} {
+		server, err := startProcess(s.args)
+		if err != nil {
+			return nil, err
+		}
+		defer server.kill()
+		if err := waitUntil(ctx, listens(s.port), server); err != nil {
+			return nil, fmt.Errorf("starting %s: %w", s.system, err)
+		}
+		if drivers[i], err = startDriver(s.system, slices.Concat(p.args, []string{s.system, loopback(s.port)})); err != nil {
+			return nil, err
+		}
+		defer drivers[i].kill()
+		if _, err := drivers[i].run(ctx, slices.Max(p.callers), p.warmUp); err != nil {
+			return nil, fmt.Errorf("warming up: %w", err)
+		}
+	}
+	return p.alternate(ctx, drivers, o.rounds, d)
+}
+
+// alternate measures each row on both systems in turn. Each round starts with the system that ended the previous one.
+func (p program) alternate(ctx context.Context, drivers [2]*driver, rounds int, d time.Duration) ([]languageRow, error) {
+	var rows []languageRow
+	for _, callers := range p.callers {
+		r := languageRow{Title: p.language + ", " + counted(callers, p.caller)}
+		for round := range rounds {
+			for turn := range drivers {
+				i := (round + turn) % len(drivers)
+				before, start := drivers[i].cpu(), time.Now()
+				pairs, err := drivers[i].run(ctx, callers, d)
+				if err != nil {
+					return nil, err
+				}
+				rate, cpu := float64(pairs)/time.Since(start).Seconds(), (drivers[i].cpu()-before)/time.Duration(max(pairs, 1))
+				english.Fprintf(os.Stderr, "%s, round %d: %s %.0f/s, %d µs of client CPU per pair\n", r.Title, round+1, drivers[i].system, rate, cpu.Microseconds())
+				r.Rates[i] = append(r.Rates[i], rate)
+			}
+		}
+		rows = append(rows, r)
+	}
+	return rows, nil
+}
+
+// driver is a running program that is connected to one system.
+type driver struct {
+	*process
+	system string
+	stdin  io.Writer
+	stdout io.Reader
+}
+
+func startDriver(system string, args []string) (*driver, error) {
+	d := &driver{system: system}
+	var err error
+	d.process, err = startProcessWith(func(cmd *exec.Cmd) (err error) {
+		if d.stdin, err = cmd.StdinPipe(); err != nil {
+			return err
+		}
+		cmd.Stdout = nil
+		if d.stdout, err = cmd.StdoutPipe(); err != nil {
+			return err
+		}
+		return cmd.Start()
+	}, args)
+	return d, err
+}
+
+// run returns how many pairs the callers complete. It kills the program if that fails, or overruns by a minute.
+func (d *driver) run(ctx context.Context, callers int, duration time.Duration) (pairs int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, duration+time.Minute)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { d.signal(syscall.SIGKILL) })
+	defer stop()
+	if _, err = fmt.Fprintln(d.stdin, callers, duration.Milliseconds()); err == nil {
+		_, err = fmt.Fscanln(d.stdout, &pairs)
+	}
+	if err != nil {
+		d.kill()
+		return 0, fmt.Errorf("program for %s: %w", d.system, errors.Join(ctx.Err(), err, d.exitError()))
+	}
+	return pairs, nil
+}

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// programsDir holds a program for each language. It is relative to the repository's root.
+//
+// A program's last arguments are the system, distlock or redis, and the server's address. For each line "CALLERS MILLISECONDS" on
+// its standard input, that many callers each acquire and release their own lock for that long. It then prints the number of pairs.
+const programsDir = "internal/test/cmd/compare/programs/"
+
+// program is the benchmark for one language and kind of caller.
+type program struct {
+	language, caller string
+	callers          []int
+	warmUp           time.Duration // for the connections and the just-in-time compiler
+	http             bool          // the client uses distlock's HTTP API
+	args             []string
+}
+
+var programs = []program{
+	{"Python", "thread", []int{1, 16, 64}, time.Second, false, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "threads"}},
+	{"Python", "task", []int{1, 64}, time.Second, false, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "asyncio"}},
+	{"TypeScript", "task", []int{1, 64}, 4 * time.Second, true, []string{"node", programsDir + "typescript/build/pairs.js"}},
+	{"Java", "thread", []int{1, 64}, 20 * time.Second, true, []string{"java", "@" + programsDir + "java/pairs/target/options", "compare.Pairs"}},
+}
+
+// buildPrograms checks what measureLanguages needs, and builds the programs.
+func buildPrograms(ctx context.Context, o *options) error {
+	err := cmp.Or(
+		require(o.builds[0].path, "run make build"),
+		require(programsDir+"build.sh", "run compare in the repository's root"),
+		require("redis-server", "put it on your PATH"),
+		require("python3", "install it with its venv module"),
+		require("npm", "install Node.js 20 with npm"),
+		require("mvn", "install JDK 17 with Maven"))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(os.Stderr, "building the Python, TypeScript and Java programs")
+	cmd := exec.CommandContext(ctx, programsDir+"build.sh")
+	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w", cmd.Path, err)
+	}
+	return nil
+}
+
+// measureLanguages runs the language comparison with the first distlock binary.
+func measureLanguages(ctx context.Context, o *options) (languageReport, error) {
+	d := cmp.Or(o.duration, time.Second)
+	r := languageReport{About: fmt.Sprintf("%s, medians of %s of %v, Redis %s",
+		aboutMachine(), counted(o.rounds, "round"), d, version("redis-server", "--version"))}
+	if err := buildPrograms(ctx, o); err != nil {
+		return r, err
+	}
+	for _, p := range programs {
+		rows, err := p.measure(ctx, o, d)
+		if err != nil {
+			return r, fmt.Errorf("%s: %w", p.language, err)
+		}
+		r.Rows = append(r.Rows, rows...)
+	}
+	return r, nil
+}
+
+// languageReport holds the results of the language comparison.
+type languageReport struct {
+	About string        `json:"about"`
+	Rows  []languageRow `json:"rows"`
+}
+
+type languageRow struct {
+	Title string       `json:"title"`
+	Rates [2][]float64 `json:"rates"` // pairs per second, by system and then by round
+}
+
+func (c languageReport) table() string {
+	var out strings.Builder
+	fmt.Fprintf(&out, "%s:\n\n| Pairs/s | distlock | Redis |\n|---|---|---|\n", c.About)
+	for _, r := range c.Rows {
+		english.Fprintf(&out, "| %s | %.0f | %.0f |\n", r.Title, median(r.Rates[0]), median(r.Rates[1]))
+	}
+	return out.String()
+}
+
+func (languageReport) figure() figure {
+	return figure{marker: "<!-- made by make compare: languages -->"}
+}
