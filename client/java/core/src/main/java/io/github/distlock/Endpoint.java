@@ -13,6 +13,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.StringJoiner;
+import java.util.concurrent.Executor;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 import org.jspecify.annotations.Nullable;
@@ -101,11 +102,13 @@ final class Endpoint {
 
     private synchronized HttpClient client(SSLContext context) {
         if (http == null || !http.sslContext().equals(context)) {
+            // Parsing responses on the selector thread saves thread switches. TLS handshakes on that thread would delay renewals.
+            Executor executor = context.equals(NO_TLS) ? Runnable::run : Threads.POOL;
             // With HTTP/2, renewals would share a connection with waits, and a retry could not replace it.
             http = HttpClient.newBuilder()
                     .version(HttpClient.Version.HTTP_1_1)
                     .connectTimeout(CONNECT_TIMEOUT)
-                    .executor(Threads.POOL)
+                    .executor(executor)
                     .sslContext(context)
                     .sslParameters(new SSLParameters())
                     .build();
