@@ -29,7 +29,7 @@ var programs = []program{
 	{"Python", "thread", []int{1, 16, 64}, time.Second, false, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "threads"}},
 	{"Python", "task", []int{1, 64}, time.Second, false, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "asyncio"}},
 	{"TypeScript", "task", []int{1, 64}, 4 * time.Second, true, []string{"node", programsDir + "typescript/build/pairs.js"}},
-	{"Java", "thread", []int{1, 64}, 20 * time.Second, true, []string{"java", "@" + programsDir + "java/pairs/target/options", "compare.Pairs"}},
+	{"Java", "thread", []int{1, 64}, 35 * time.Second, true, []string{"java", "@" + programsDir + "java/pairs/target/options", "compare.Pairs"}},
 }
 
 // buildPrograms checks what measureLanguages needs, and builds the programs.

@@ -120,7 +120,7 @@ func parseFlags() *options {
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
-	flag.DurationVar(&o.duration, "duration", 0, "duration of each measurement (default 3s per round for cluster, 6s for single, 1s for languages, 20s for faults)")
+	flag.DurationVar(&o.duration, "duration", 0, "length of each measurement (default 3s per round for cluster, 1s for languages; 6s for single, 20s for faults)")
 	flag.Func("distlock", "distlock binary as `'[NAME=]PATH [SERVER FLAGS]'`; repeat it to compare binaries in clusters", o.addBuild)
 	subsetFlag("systems", &o.systems)
 	subsetFlag("faults", &o.faults)

@@ -10,7 +10,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK=1 npm_config_audit=false npm_config_fund=fa
 	test -d .venv || python3 -m venv .venv
 	.venv/bin/pip install -q -r requirements.txt -e "$client/python"
 	.venv/bin/ruff check --no-cache --quiet pairs.py
-	.venv/bin/mypy --strict --cache-dir .venv/mypy --no-error-summary --follow-imports silent pairs.py
+	.venv/bin/mypy --strict --cache-dir .venv/mypy --no-error-summary pairs.py
 )
 
 (cd "$client/typescript" && node build.mjs)
