@@ -11,6 +11,7 @@ trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/distlock/proto" "$work/distlock/stubs"
 # The HTTP annotations are not needed here, and would add a dependency.
 sed '/google.api/d; /google\/api/d' ../../proto/distlock/v1/distlock.proto >"$work/distlock/proto/v1.proto"
+sed 's|distlock/v1/distlock.proto|distlock/proto/v1.proto|' ../../proto/distlock/v1/stream.proto >"$work/distlock/proto/stream.proto"
 cp ../../proto/distlock/distlock.proto "$work/distlock/stubs/distlock.proto"
 cp details.proto "$work/distlock/proto/details.proto"
 "$tools/bin/python" -m grpc_tools.protoc -I "$work" --python_out=src --pyi_out=src "$work"/distlock/proto/*.proto

@@ -418,7 +418,7 @@ def test_ctrl_c_interrupts_observe(distlock_server: str) -> None:
 def test_close_completes_interrupted_releases(interrupted: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """close waits for an interrupted release, and finishes even if it was interrupted itself."""
 
-    def interrupt(_: Any) -> None:
+    def interrupt(*_: Any) -> None:
         raise KeyboardInterrupt
 
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
@@ -430,7 +430,7 @@ def test_close_completes_interrupted_releases(interrupted: str, distlock_server:
 
         monkeypatch.setattr(client._core.cleanup, "deliver", deliver_late)
         if interrupted == "release":
-            monkeypatch.setattr(release, "call_fast", interrupt)
+            monkeypatch.setattr("distlock.client.release_job", interrupt)
             with pytest.raises(KeyboardInterrupt):
                 lock.release()
         else:
@@ -721,10 +721,10 @@ def test_deposed_leader_campaigns_again_after_an_exception(distlock_server: str)
     """For example, a guard may have rejected the leader's stale write."""
     turns: List[int] = []
 
-    def lead(lock: distlock.Hold) -> int:
+    def lead(lock: distlock.HeldLock) -> int:
         turns.append(lock.token)
         if len(turns) == 1:
-            run(lock._state.core.force_release("deposed", 0, "ops"))
+            run(lock._core.force_release("deposed", 0, "ops"))
             while not lock.lost:
                 time.sleep(0.01)
             raise distlock.StaleError("a newer holder has written")
@@ -825,7 +825,7 @@ def test_release_during_close_frees_the_lock(distlock_server: str) -> None:
     lock = client.lock("closing", ttl=3600).acquire()
 
     async def both() -> None:
-        await asyncio.gather(client._core.close(), release.release(lock._state))
+        await asyncio.gather(client._core.close(), release.release(client._core, lock._state))
 
     run(both())
     with distlock.Client(distlock_server) as other:
@@ -1126,7 +1126,7 @@ def test_forked_child_cannot_close_parent_asyncio_client(distlock_server: str, m
 @pytest.mark.parametrize("operation", ["force_release", "recall"])
 def test_call_without_token_is_not_retried(distlock_server: str, operation: str) -> None:
     """A call that targets the current holder is not retried once it may have been executed."""
-    with distlock.Client(distlock_server) as client:
+    with distlock.Client(distlock_server, unary=True) as client:  # a new stream's renewal would take the fault
         lock = client.lock("hit", ttl=10).acquire()
         answer = client._core.servers._await_response
         asked = []
@@ -1148,7 +1148,8 @@ def test_call_without_token_is_not_retried(distlock_server: str, operation: str)
 
 
 async def renew_once(lock: distlock.Hold) -> None:
-    await lock._state.core.renewer.renew(lock._state.lease)
+    assert isinstance(lock._state.lease.keeper, renewer.Renewer)
+    await lock._state.lease.keeper.renew(lock._state.lease)
 
 
 def durable(directory: Path, *flags: str) -> Any:

@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 import distlock
-from distlock import thread
+from distlock import calls
 from distlock.proto import details_pb2, v1_pb2 as pb
 
 
@@ -85,7 +85,7 @@ class Proxy(grpc.GenericRpcHandler):
 @pytest.fixture
 def proxy(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxy]:
     """Returns a proxy, and raises the fast path's timeout so that tests stay on it."""
-    monkeypatch.setattr(thread, "FAST_PATH_TIMEOUT", 60)
+    monkeypatch.setattr(calls, "FAST_PATH_TIMEOUT", 60)
     proxy = Proxy(distlock_server)
     yield proxy
     proxy.stop()
@@ -215,8 +215,9 @@ def test_close_on_fast_path_leaks_no_lock(kind: str, when: str, proxy: Proxy, cl
         assert_free(other, "closed")
 
 
-def test_wait_limit_covers_the_confirming_renewal(proxy: Proxy, other: distlock.Client) -> None:
+def test_wait_limit_covers_the_confirming_renewal(proxy: Proxy, other: distlock.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """A grant after a wait is confirmed by a renewal, which may get no response."""
+    monkeypatch.setattr(calls, "FAST_PATH_TIMEOUT", 0)
     over = threading.Event()
     lock = other.lock("unconfirmed").acquire()
 

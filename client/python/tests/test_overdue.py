@@ -11,7 +11,7 @@ from test_client import renew_once
 from test_levels import Stub
 
 import distlock
-from distlock import acquisition, attempts, callbacks, cleanup, core, holds, leases, release, renewer, thread
+from distlock import acquisition, attempts, callbacks, calls, cleanup, core, leases, release, renewer, thread
 from distlock.clock import now
 from distlock.proto import v1_pb2 as pb
 
@@ -93,12 +93,12 @@ class Scene(Stub):
 @pytest.fixture
 def scene(monkeypatch: pytest.MonkeyPatch) -> Iterator[Scene]:
     scene, start = Scene(), int(now()) + 10_000  # ahead of the real clock, so that no call times out
-    for module in acquisition, attempts, cleanup, core, holds, leases, release, renewer:
+    for module in acquisition, attempts, cleanup, core, leases, release, renewer:
         monkeypatch.setattr(module, "now", lambda: start + scene.time)
     # The client renews by itself only to verify a grant, and its timers do not fire.
     monkeypatch.setattr(renewer, "renewal_due", lambda lease: 0 if lease.awaited == lease.renewals else math.inf)
     monkeypatch.setattr(renewer, "MAX_SLEEP", math.inf)
-    monkeypatch.setattr(thread, "FAST_PATH_TIMEOUT", 60)
+    monkeypatch.setattr(calls, "FAST_PATH_TIMEOUT", 60)
     with scene.serve() as endpoint, distlock.Client(endpoint, on_warning=scene.warnings.append) as scene.client:
         scene.client.recall("a")  # fetches the server's level, so that an acquisition needs only one attempt
         yield scene

@@ -4,7 +4,6 @@ The client's background loop is the test's own, so every run is the same.
 """
 
 import asyncio
-import concurrent.futures
 import functools
 import selectors
 import types
@@ -14,9 +13,9 @@ import pytest
 
 import distlock
 from distlock import callbacks, clock, thread
+from distlock.calls import FOREVER, Call
 from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
-from distlock.servers import Sent
 
 TTL = 12  # so renewals are 4 s apart, and each promises 10 s
 
@@ -48,16 +47,15 @@ class World:
         self.implicit = True
         self.ttl = TTL
 
-    def send(self, request: Any, *_: Any, **__: Any) -> Sent:
+    def send(self, request: Any, *_: Any, **__: Any) -> Call:
         self.sent.append((self.clock.time, type(request).FromString(request.SerializeToString())))
-        call: "concurrent.futures.Future[Any]" = concurrent.futures.Future()
-        call.set_running_or_notify_cancel()
+        call = Call(type(request), None, self.client._core.servers.cluster, FOREVER)
         try:
-            respond = functools.partial(call.set_result, self.execute(request))
+            respond = functools.partial(call.finish, self.execute(request))
         except distlock.DistlockError as e:
-            respond = functools.partial(call.set_exception, e)
+            respond = functools.partial(call.finish, None, e)
         asyncio.get_running_loop().call_later((self.delays.get(type(request)) or [0]).pop(0), respond)
-        return Sent(call, None, self.client._core.servers.cluster)
+        return call
 
     def execute(self, request: Any) -> Any:
         for token, (end, limit) in self.ends.items():

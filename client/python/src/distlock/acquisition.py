@@ -1,15 +1,17 @@
 """Acquires locks, under an explicit lease or under an implicit one that the request creates.
 
-    try_fast, or: acquire -> _prepare -> Attempts.run -> _accept -> _verify (only if doubtful)
+    begin -> _after_first_call -> _join, _reveal
+                               -> _run -> Attempts.run -> _accept -> _join, _verify (only if doubtful), _reveal
 
-Other threads call try_fast, claim and give_up; the rest runs in the background thread. Most
-locks are uncontended, and try_fast acquires them without a coroutine.
+Other threads call claim and give_up; the rest runs in the background thread. Most locks are
+uncontended, and take the first path, which needs no task.
 """
 
 import asyncio
 from typing import Any, Callable, Generic, List, Optional, Tuple, TypeVar
 
 from .attempts import Attempts
+from .calls import MIN_FAST_PATH_LIMIT, Call
 from .clock import now
 from .core import Core
 from .errors import (
@@ -21,17 +23,16 @@ from .errors import (
     NotAcquiredError,
     NotHeldError,
     ReleasedError,
-    TransientError,
     UnansweredError,
     UnavailableError,
     is_definite,
 )
-from .holds import Hold, HoldLimit, HoldState, Wanted
-from .leases import LeaseState, lost
+from .holds import Hold, Wanted
+from .leases import HoldLimit, HoldState, LeaseState, lost
 from .proto import v1_pb2 as pb
 from .release import discard
 from .replacement import recall_holders, record_replaced
-from .thread import call_fast, loop
+from .thread import Job, loop
 
 HoldT = TypeVar("HoldT", bound=Hold)
 
@@ -43,7 +44,7 @@ class Acquisition(Generic[HoldT]):
     calling thread anywhere.
     """
 
-    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState], make: Callable[[HoldState, pb.Hold], HoldT]) -> None:
+    def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState], make: Callable[[Core, HoldState, pb.Hold], HoldT]) -> None:
         core.own()
         self._core = core
         self._wanted = wanted._replace(request=pb.AcquireRequest())  # copied, because threads may share a LockRequest
@@ -52,62 +53,56 @@ class Acquisition(Generic[HoldT]):
         self._make = make
         self._closes = wanted.request.HasField("hold_at_least")  # whether a grant closes the locks
         self._abandoned = False
-        self._first: Optional[Attempts] = None
-        self._pending_lease: Optional[LeaseState] = None  # the lease that try_fast requests
+        self._first: Optional[Call] = None  # the attempt that begin has sent
         self._hold: Optional[HoldState] = None  # set once the caller may have it
         self._task: Optional["asyncio.Task[Any]"] = None
         self._helpers: List[Callable[[], object]] = []  # each cancels a timer or task that _prepare started
 
-    def try_fast(self) -> Optional[HoldT]:
-        """Makes the first attempt without a task. If it returns None, acquire continues from there."""
-        response = None if self._lease or self._wanted.replace or self._closes else call_fast(self._send)
-        lease = self._pending_lease
-        if not response or not lease or now() - lease.sent > lease.ttl / 4:
-            return None
-        if response.hold.HasField("hold_at_most"):  # it needs a timer in the background thread
-            return None
-        lease.id = response.hold.lease_id
-        hold, held = self._new_hold(lease, response.hold)
-        lease.holds[hold.token] = hold
-        if lease.settle(now()):  # close has just ended it, or this thread stalled; a later close would find the hold
-            return None
-        self._hold = hold
-        return held
-
-    def _send(self) -> Any:
+    def begin(self, job: Job[HoldT]) -> None:
+        """Acquires the locks for a job, however long it takes."""
+        if job.cancelled:
+            return
         self._core.own()
-        first = self._first = Attempts(self._core, self._wanted, None)
-        self._pending_lease = LeaseState(self._core, first.cluster, 0, first.ttl, first.sent, first.request.request_id)
+        attempts = Attempts(self._core, self._wanted, self._lease)
+        is_short = min(attempts.ttl, attempts.deadline - attempts.sent) < MIN_FAST_PATH_LIMIT
+        is_ended = self._lease and self._lease.settle(attempts.sent)
         try:
-            call = first.begin()
-        except TransientError:
-            first.request.attempt = 0  # nothing was sent, and a retry's grant would be doubtful
-            return None
-        self._core.renewer.keep_alive(self._pending_lease)  # the first renewal is due after the response; until then close can release it
-        return call
+            call = self._first = None if self._wanted.replace or is_short or is_ended else attempts.begin()
+        except DistlockError:
+            attempts.close()
+            raise
+        if not call:
+            job.spawn(self._run(attempts))
+            return
+        job.on_cancel = call.leave_fast_path
+        self._core.servers.fast_path.add(call, lambda: self._after_first_call(job, attempts, call))
 
-    async def acquire(self) -> HoldT:
-        """Acquires the locks, however long it takes. It may be called with or without try_fast."""
-        if self._abandoned:
-            raise asyncio.CancelledError
-        self._task = asyncio.current_task()
-        self._core.own()
-        if self._pending_lease and self._pending_lease.id:  # granted but lost, and perhaps being revoked
-            self._abandon(self._pending_lease)
-            self._first = None
-        elif self._pending_lease:
-            self._core.renewer.end(self._pending_lease, ReleasedError("the lock was not granted immediately"))
-        return await self._run(self._first or Attempts(self._core, self._wanted, self._lease))
+    def _after_first_call(self, job: Job[HoldT], attempts: Attempts, call: Call) -> None:
+        """Finishes the job if the first attempt has brought a grant that is beyond doubt. Otherwise a task takes over."""
+        grant = None if call.response is None else call.response.hold
+        if grant is None or self._abandoned or self._core.closed or attempts.is_doubtful(grant):
+            job.spawn(self._run(attempts))
+            return
+        try:
+            hold, held = self._join(grant, attempts, doubtful=False)
+            self._reveal(hold)
+        except DistlockError:  # the task will find the same loss, and clean up
+            job.spawn(self._run(attempts))
+            return
+        attempts.close()
+        job.finish(held)
 
     async def _run(self, attempts: Attempts) -> HoldT:
         """Returns a hold. If it fails for any reason, it leaves nothing behind on the server."""
         core, lease = self._core, self._lease
-        task = self._task
+        task = self._task = asyncio.current_task()
         assert task is not None
         core.acquiring.add(task)
         if lease:
             lease.acquiring.add(task)
         try:
+            if self._abandoned or core.closed:
+                raise asyncio.CancelledError
             await self._prepare(attempts)
             return await self._request(attempts)
         except BaseException as e:
@@ -126,10 +121,12 @@ class Acquisition(Generic[HoldT]):
             for cancel in self._helpers:
                 cancel()
             self._helpers.clear()
+            if self._first:
+                self._first.cancel()  # its task may never have started
+            attempts.close()
             core.acquiring.discard(task)
             if lease:
                 lease.acquiring.discard(task)
-                lease.open.discard(attempts.request.request_id)
 
     async def _prepare(self, attempts: Attempts) -> None:
         """Starts the timers and tasks that accompany a waiting request."""
@@ -143,7 +140,7 @@ class Acquisition(Generic[HoldT]):
             self._helpers.append(last.cancel)
         if self._lease:
             self._lease.check()
-        core.start_probe(attempts.ttl)
+        core.servers.start_probe(attempts.ttl)
         if wanted.replace:
             await record_replaced(core, attempts.request, attempts.deadline)
         if not self._lease and wanted.wait != 0:
@@ -183,27 +180,50 @@ class Acquisition(Generic[HoldT]):
 
         If this fails, the client has forgotten the hold, and the caller must abandon the request.
         """
-        doubtful, lease = attempts.is_doubtful(response), attempts.lease
-        if not lease:
-            if attempts.cluster is not self._core.servers.cluster:  # the cluster changed after the response arrived
-                raise LostError(f"lease {response.lease_id}", "expired")
-            lease = LeaseState(self._core, attempts.cluster, response.lease_id, attempts.ttl, attempts.sent, attempts.request.request_id, doubtful)
-            self._core.renewer.keep_alive(lease)
-        hold, held = self._new_hold(lease, response)
-        if held.at_most:
-            hold.limit = HoldLimit(held.at_most, lease.ttl, attempts.started, now())
-        self._core.renewer.join(hold, attempts.lease_deadline)
+        doubtful = attempts.is_doubtful(response)
+        hold, held = self._join(response, attempts, doubtful)
         try:
             if doubtful:
                 await self._verify(hold, attempts)
-            self._core.renewer.reveal(hold)
         except BaseException:
-            self._core.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
+            self._forget(hold)
+            raise
+        self._reveal(hold)
+        return held
+
+    def _join(self, grant: pb.Hold, attempts: Attempts, doubtful: bool) -> Tuple[HoldState, HoldT]:
+        """Adds a grant to its lease as a hidden hold. Returns its state and the caller's view of it."""
+        core, lease = self._core, attempts.lease
+        if not lease:
+            if attempts.cluster is not core.servers.cluster:  # the cluster changed after the response arrived
+                raise LostError(f"lease {grant.lease_id}", "expired")
+            lease = LeaseState(core.renewer, attempts.cluster, grant.lease_id, attempts.ttl, attempts.sent, attempts.request.request_id, doubtful)
+            core.renewer.keep_alive(lease)
+        on_lost, on_recall = self._wanted.on_lost, self._wanted.on_recall
+        hold = HoldState(lease, self._wanted.request, grant)
+        held = self._make(core, hold, grant)
+        if on_lost:
+            hold.on_lost = lambda: on_lost(held)
+        if on_recall:
+            hold.on_recall = lambda: on_recall(held)
+        if held.at_most:
+            hold.limit = HoldLimit(held.at_most, lease.ttl, attempts.started, now())
+        core.renewer.join(hold, attempts.lease_deadline)
+        return hold, held
+
+    def _reveal(self, hold: HoldState) -> None:
+        """Makes a hidden hold the caller's, or forgets it and raises the error with which it was lost."""
+        try:
+            self._core.renewer.reveal(hold)
+        except DistlockError:
+            self._forget(hold)
             raise
         self._hold = hold
         if self._closes:
             self._core.unclaimed[self] = self._end
-        return held
+
+    def _forget(self, hold: HoldState) -> None:
+        self._core.renewer.end_hold(hold, ReleasedError("the acquisition was abandoned"))
 
     async def _verify(self, hold: HoldState, attempts: Attempts) -> None:
         """Waits until any end of a hidden hold, up to a time after its grant arrived, is known."""
@@ -225,17 +245,6 @@ class Acquisition(Generic[HoldT]):
             return lost(f'lock "{hold.name}"', e.problem)
         return LostError(f'lock "{hold.name}"', "released")
 
-    def _new_hold(self, lease: LeaseState, grant: pb.Hold) -> Tuple[HoldState, HoldT]:
-        """Returns a grant's state and the caller's view of it."""
-        on_lost, on_recall = self._wanted.on_lost, self._wanted.on_recall
-        hold = HoldState(self._core, lease, self._wanted.request, grant)
-        held = self._make(hold, grant)
-        if on_lost:
-            hold.on_lost = lambda: on_lost(held)
-        if on_recall:
-            hold.on_recall = lambda: on_recall(held)
-        return hold, held
-
     def claim(self) -> None:
         """Takes the grant for the caller, or raises ClosedError if close has reported it as unused.
 
@@ -252,13 +261,6 @@ class Acquisition(Generic[HoldT]):
         self._abandoned = True
         self._core.unclaimed.pop(self, None)
         if self._hold:
-            discard(self._hold)
+            discard(self._core, self._hold)
         elif self._task:
             self._task.cancel()
-        elif self._pending_lease:
-            self._abandon(self._pending_lease)
-
-    def _abandon(self, lease: LeaseState) -> None:
-        """Abandons a request with an implicit lease, and releases the lock if it was granted."""
-        self._core.renewer.end(lease, ReleasedError("the acquisition was abandoned"))
-        self._core.cleanup.start(pb.AbandonRequest(request_id=lease.request_id), None, now() + lease.ttl)

@@ -1,9 +1,8 @@
 """The asyncio client. It shares its logic and background thread with the threaded client."""
 
 import asyncio
-import contextlib
 from types import TracebackType
-from typing import Any, AsyncIterator, Awaitable, Callable, Coroutine, Dict, List, Optional, Tuple, Type, TypeVar
+from typing import Any, AsyncIterator, Awaitable, Callable, Dict, Optional, Tuple, Type, TypeVar
 
 from .acquisition import Acquisition
 from .blocks import Blocks, current_caller
@@ -11,52 +10,22 @@ from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
 from .holds import Hold, Wanted, state_of
-from .leases import LeaseState
+from .leases import HoldState, LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .proto import v1_pb2 as pb
-from .release import begin_work, discard, give_back, release, revoke
-from .thread import loop
+from .release import begin_work, discard, give_back, release, release_job, revoke
+from .thread import Job, loop, run_async
 from .watch import observe, watch
 
 T = TypeVar("T")
-
-
-async def _run(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine in the background thread and awaits its result.
-
-    If the caller is canceled, the coroutine still starts and is canceled at its first await, so that
-    a release takes effect. Python 3.14's run_coroutine_threadsafe can cancel it before it starts.
-    """
-    caller, done = asyncio.get_running_loop(), asyncio.Event()
-    tasks: List["asyncio.Task[T]"] = []
-
-    def begin() -> None:
-        tasks.append(loop().create_task(work))
-        tasks[0].add_done_callback(on_done)
-
-    def on_done(task: "asyncio.Task[T]") -> None:
-        task.cancelled() or task.exception()  # avoids asyncio's "never retrieved" warning
-        with contextlib.suppress(RuntimeError):  # the caller's loop is closed
-            caller.call_soon_threadsafe(done.set)
-
-    def cancel() -> None:
-        loop().call_soon(tasks[0].cancel)  # after its first step
-
-    loop().call_soon_threadsafe(begin)
-    try:
-        await done.wait()
-    except asyncio.CancelledError:
-        loop().call_soon_threadsafe(cancel)
-        raise
-    return tasks[0].result()
 
 
 async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
     """Iterates over an async iterator that runs in the background thread."""
     try:
         while True:
-            yield await _run(items.__anext__())  # type: ignore[arg-type]
+            yield await run_async(items.__anext__())  # type: ignore[arg-type]
     except StopAsyncIteration:
         pass
     finally:
@@ -67,28 +36,32 @@ async def _iterate(items: AsyncIterator[T]) -> AsyncIterator[T]:
 class AsyncHeldLock(Hold):
     """One or more locks, held until release is called or the async with block exits."""
 
+    def __init__(self, core: Core, state: HoldState, grant: pb.Hold) -> None:
+        super().__init__(state, grant)
+        self._core = core
+
     async def release(self, timeout: Optional[float] = None) -> None:
         """See HeldLock.release."""
-        await _run(release(self._state, timeout))
+        await release_job(self._core, self._state, timeout).wait_async()
 
     async def hand_over(self, lease_id: int, timeout: Optional[float] = None) -> None:
         """See HeldLock.hand_over."""
-        await _run(release(self._state, timeout, lease_id))
+        await run_async(release(self._core, self._state, timeout, lease_id))
 
     async def set_value(self, value: str) -> None:
         """See HeldLock.set_value."""
-        await _run(set_value(self._state, value))
+        await run_async(set_value(self._core, self._state, value))
 
     async def set_metadata(self, metadata: Dict[str, str]) -> None:
         """See HeldLock.set_metadata."""
-        await _run(set_metadata(self._state, metadata))
+        await run_async(set_metadata(self._core, self._state, metadata))
 
 
-def _report_unused(held: AsyncHeldLock) -> None:
+def _report_unused(core: Core, held: AsyncHeldLock) -> None:
     """Ends the minimum hold time, if any, of a lock that ended before the caller's code could run."""
     state = state_of(held)
     if state.request.HasField("hold_at_least"):
-        loop().call_soon_threadsafe(discard, state)
+        loop().call_soon_threadsafe(discard, core, state)
 
 
 class _Block:
@@ -127,12 +100,9 @@ class AsyncLockRequest:
     async def acquire(self) -> AsyncHeldLock:
         """Waits for the locks and acquires them. If the task is canceled, nothing stays acquired."""
         acquiring = Acquisition(self._core, self._wanted, self._lease, AsyncHeldLock)
-        future = asyncio.wrap_future(asyncio.run_coroutine_threadsafe(acquiring.acquire(), loop()))
         try:
-            await asyncio.wait({future})
-            held = future.result()
+            held = await Job(acquiring.begin).wait_async()
         except asyncio.CancelledError:
-            future.add_done_callback(lambda done: done.cancelled() or done.exception())  # avoids asyncio's "never retrieved" warning
             acquiring.give_up()
             raise
         acquiring.claim()
@@ -149,7 +119,7 @@ class AsyncLockRequest:
 
     async def __aenter__(self) -> AsyncHeldLock:
         held = await self.acquire()
-        begin_work(state_of(held))
+        begin_work(self._core, state_of(held))
         block = _Block(held)
         if self._cancels:
             event_loop = asyncio.get_running_loop()
@@ -158,7 +128,7 @@ class AsyncLockRequest:
             held.check()  # it may have been lost before stop was set
         except DistlockError:
             block.exit()
-            loop().call_soon_threadsafe(discard, state_of(held))
+            loop().call_soon_threadsafe(discard, self._core, state_of(held))
             raise
         self._blocks.begin(block)
         return held
@@ -186,7 +156,7 @@ class AsyncLease(BaseLease[AsyncLockRequest]):
 
     async def revoke(self) -> None:
         """Revokes the lease and releases every lock held under it."""
-        await _run(revoke(self._core, self._state))
+        await run_async(revoke(self._core, self._state))
 
     async def __aenter__(self) -> "AsyncLease":
         return self
@@ -205,11 +175,11 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
 
     async def lease(self, ttl: float = 30, owner: str = "", metadata: Optional[Dict[str, str]] = None) -> AsyncLease:
         """Creates a lease and keeps it alive."""
-        return AsyncLease(self._core, await _run(self._core.grant(ttl, owner, metadata or {})))
+        return AsyncLease(self._core, await run_async(self._core.grant(ttl, owner, metadata or {})))
 
     async def get(self, name: str) -> pb.Lock:
         """Returns a lock with its holders and waiters."""
-        return await _run(self._core.get(name))
+        return await run_async(self._core.get(name))
 
     async def list(self, prefix: str = "", owner: str = "", principal: str = "") -> AsyncIterator[pb.Lock]:
         """See Client.list."""
@@ -219,23 +189,23 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
 
     async def history(self, name: str, *, since: Optional[When] = None, until: Optional[When] = None, limit: Optional[int] = None, stale: bool = False) -> History:
         """See Client.history."""
-        return await _run(read_period(self._core, name, since, until, limit, stale))
+        return await run_async(read_period(self._core, name, since, until, limit, stale))
 
     async def history_at(self, at: When, prefix: str = "", *, limit: Optional[int] = None, stale: bool = False) -> History:
         """See Client.history_at."""
-        return await _run(read_instant(self._core, at, prefix, limit, stale))
+        return await run_async(read_instant(self._core, at, prefix, limit, stale))
 
     async def check_token(self, name: str, token: int) -> bool:
         """Reports whether a token currently holds a lock."""
-        return await _run(self._core.check_token(name, token))
+        return await run_async(self._core.check_token(name, token))
 
     async def force_release(self, name: str, token: int = 0, by: str = "", reason: str = "") -> None:
         """See Client.force_release."""
-        await _run(self._core.force_release(name, token, by, reason))
+        await run_async(self._core.force_release(name, token, by, reason))
 
     async def recall(self, name: str, token: int = 0, within: float = 0, why: str = "", to_lease_id: int = 0) -> None:
         """See Client.recall."""
-        await _run(self._core.recall(name, token, within, why, to_lease_id))
+        await run_async(self._core.recall(name, token, within, why, to_lease_id))
 
     def observe(self, name: str) -> AsyncIterator[Optional[pb.Holder]]:
         """See Client.observe."""
@@ -249,7 +219,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         """See Client.elect. When the lock is lost or recalled, lead is canceled."""
         while True:
             lock = await self.lock(name, value=value, **options).acquire()
-            begin_work(state_of(lock))
+            begin_work(self._core, state_of(lock))
             deposed, ended = await self._lead(lock, lead)
             if not deposed:
                 return ended.result()
@@ -269,7 +239,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         state.stop, state.stop_on_recall = lambda: event_loop.call_soon_threadsafe(leading.cancel), True
         if lock.deposed:  # before stop was set
             leading.cancel()
-            _report_unused(lock)  # lead has not started, unless tasks start eagerly
+            _report_unused(self._core, lock)  # lead has not started, unless tasks start eagerly
         while not leading.done():
             try:
                 await asyncio.wait({leading})
@@ -277,14 +247,14 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
                 cancelled = e
                 leading.cancel()
         deposed = lock.deposed
-        await _run(give_back(state))
+        await run_async(give_back(self._core, state))
         if cancelled:
             raise cancelled
         return deposed, leading
 
     async def close(self) -> None:
         """See Client.close."""
-        await _run(self._core.close(current_caller()))
+        await run_async(self._core.close(current_caller()))
 
     async def __aenter__(self) -> "AsyncClient":
         return self

@@ -4,13 +4,14 @@ import asyncio
 from typing import Any, Optional
 
 from . import validate
+from .calls import Call
 from .clock import now
 from .core import Core
-from .errors import DeniedError, DistlockError, InvalidError, UnauthenticatedError, is_definite, is_unsent
+from .errors import DeniedError, DistlockError, InvalidError, TransientError, UnauthenticatedError, is_definite, is_unsent
 from .holds import Wanted
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT, Sent, rng
+from .servers import FOREVER, MAX_ATTEMPT, rng
 
 DEFAULT_TTL = 30.0
 
@@ -30,7 +31,7 @@ class Attempts:
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
         self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds by which the server times out first, so that it can report the holder
         self._attempt_timeout = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
-        self._first: Optional[Sent] = None
+        self._first: Optional[Call] = None
         self._in_flight: Optional["asyncio.Task[Any]"] = None
         self._error: Optional[DistlockError] = None
         if wanted.replace and (lease or wanted.wait == 0):
@@ -48,6 +49,7 @@ class Attempts:
         lease = self.lease
         # Later renewals say nothing about a grant that has not arrived.
         self.lease_deadline, self.lease_losses = (lease.deadline, lease.losses) if lease else (FOREVER, 0)
+        self._lease_pushes = lease.pushes if lease else 0
         if lease is None:
             self.request.request_id = rng.randrange(1, 1 << 63)
             return
@@ -64,7 +66,7 @@ class Attempts:
             return self.request.attempt > 1 or at - self.sent > self.ttl / 4
         outdated = self.lease_deadline - at < lease.ttl / 2
         recalled = grant.token in lease.recalls and not lease.recalls[grant.token].hold_limit
-        return outdated or recalled or lease.losses != self.lease_losses
+        return outdated or recalled or lease.losses != self.lease_losses or lease.pushes != self._lease_pushes
 
     def may_remain(self, error: BaseException) -> bool:
         """Reports whether the request may be queued or granted, although it failed with error."""
@@ -110,6 +112,11 @@ class Attempts:
             self.request.wait.FromMicroseconds(max(int(left * 1e6), 1000))
         return self.request
 
+    def close(self) -> None:
+        """Records that the request needs no further response."""
+        if self.lease:
+            self.lease.open.discard(self.request.request_id)
+
     def retry(self) -> None:
         """Cancels the current attempt, whose response is overdue, so that another is sent."""
         if self._in_flight:
@@ -120,10 +127,13 @@ class Attempts:
         self._error = error
         self.retry()
 
-    def begin(self) -> Any:
-        """Sends the first attempt and returns its gRPC call. run continues from there."""
-        self._first = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent))
-        return self._first.call
+    def begin(self) -> Optional[Call]:
+        """Sends the first attempt, if that is possible without waiting. run continues from there."""
+        try:
+            self._first = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent), self.lease.cluster if self.lease else None)
+        except TransientError:
+            self.request.attempt = 0  # nothing was sent, and a retry's grant would be doubtful
+        return self._first
 
     async def run(self) -> pb.Hold:
         """Sends attempts until the server responds."""

@@ -4,11 +4,12 @@ import asyncio
 from typing import Any, Optional, Set
 
 from .backoff import Backoff
+from .calls import Call
 from .clock import now
 from .errors import DistlockError, LeaseGoneError, NotHeldError, UnavailableError, is_definite
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
-from .servers import MAX_ATTEMPT, Cluster, Sent, Servers
+from .servers import MAX_ATTEMPT, Cluster, Servers
 from .thread import spawn
 
 HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
@@ -24,7 +25,7 @@ class Cleanup:
         self._releases: Set["asyncio.Task[Any]"] = set()  # releases whose callers may have left
         self._drained = False
 
-    async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Sent] = None, backoff: Optional[Backoff] = None) -> None:
+    async def deliver(self, request: Any, deadline: float, cluster: Cluster, sent: Optional[Call] = None, backoff: Optional[Backoff] = None) -> None:
         """Retries a request until the server responds.
 
         If a handover is rejected, this releases the lock and raises the rejection.

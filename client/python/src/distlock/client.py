@@ -12,13 +12,13 @@ from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
 from .holds import Hold, Wanted, state_of
-from .leases import LeaseState
+from .leases import HoldState, LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
 from .proto import v1_pb2 as pb
-from .release import begin_work, give_back, give_back_later, release, release_fast, revoke
-from .thread import loop, run
+from .release import begin_work, give_back, give_back_later, release, release_job, revoke
+from .thread import Job, loop, run
 from .watch import observe, watch
 
 T = TypeVar("T")
@@ -27,13 +27,23 @@ T = TypeVar("T")
 class HeldLock(Hold):
     """One or more locks, held until release is called or the with block exits."""
 
+    def __init__(self, core: Core, state: HoldState, grant: pb.Hold) -> None:
+        super().__init__(state, grant)
+        self._core = core
+
     def release(self, timeout: Optional[float] = None) -> None:
         """Releases the lock. The client stops considering it held, whatever the server responds.
 
         Raises LostError if the lock was already lost. Raises UnavailableError if no server responds
         within timeout seconds; the release then continues in the background.
         """
-        release_fast(self._state, timeout)
+        try:
+            release_job(self._core, self._state, timeout).wait()
+        except DistlockError:
+            raise
+        except BaseException:  # raised by a signal handler, as for Ctrl-C
+            give_back_later(self._core, self._state)
+            raise
 
     def hand_over(self, lease_id: int, timeout: Optional[float] = None) -> None:
         """Hands the lock over to the waiter under lease_id. The lock is never free in between.
@@ -41,7 +51,7 @@ class HeldLock(Hold):
         If the server rejects the handover, for example with NotWaitingError, the lock goes to the
         next waiter.
         """
-        run(release(self._state, timeout, lease_id))
+        run(release(self._core, self._state, timeout, lease_id))
 
     def set_value(self, value: str) -> None:
         """Replaces the value that readers of the lock see, such as a leader's address or a job's
@@ -49,14 +59,14 @@ class HeldLock(Hold):
 
         The value is one entry in the metadata. Raises the same errors as check.
         """
-        run(set_value(self._state, value))
+        run(set_value(self._core, self._state, value))
 
     def set_metadata(self, metadata: Dict[str, str]) -> None:
         """Replaces the lock's metadata, including its value.
 
         The limit is 4 KiB. Raises the same errors as check.
         """
-        run(set_metadata(self._state, metadata))
+        run(set_metadata(self._core, self._state, metadata))
 
 
 def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
@@ -88,7 +98,7 @@ class LockRequest:
     def _acquire(self, keep: Callable[[HeldLock], HeldLock]) -> HeldLock:
         acquiring, held = Acquisition(self._core, self._wanted, self._lease, HeldLock), None
         try:
-            held = acquiring.try_fast() or run(acquiring.acquire())
+            held = Job(acquiring.begin).wait()
             acquiring.claim()
             return keep(held)
         except DistlockError:
@@ -102,7 +112,7 @@ class LockRequest:
         return self._acquire(self._begin_block)
 
     def _begin_block(self, held: HeldLock) -> HeldLock:
-        begin_work(state_of(held))
+        begin_work(self._core, state_of(held))
         return self._blocks.begin(held)
 
     def __exit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
@@ -116,7 +126,7 @@ class LockRequest:
                 raise  # the block must not appear to succeed if its lock was lost
         except BaseException:  # a signal, which may have arrived before release started
             held = held or self._blocks.latest()
-            give_back_later(state_of(held))
+            give_back_later(self._core, state_of(held))
             self._blocks.forget(held)
             raise
 
@@ -156,6 +166,7 @@ class Client(BaseClient[LockRequest]):
     on_warning  called when half of a TTL has passed without a renewal (LateRenewal), and
                 before a lock reaches its maximum hold time (NearlyOverdue); all callbacks run in one
                 thread, so a slow one delays later callbacks, but no renewal
+    unary       never open the stream that batches calls and reports losses and recalls immediately
     """
 
     def _new_request(self, wanted: Wanted) -> LockRequest:
@@ -254,7 +265,7 @@ class Client(BaseClient[LockRequest]):
         while True:
             lock = self.lock(name, value=value, **options).acquire()
             try:
-                begin_work(state_of(lock))
+                begin_work(self._core, state_of(lock))
                 try:
                     result = lead(lock)
                 except Exception as e:
@@ -262,9 +273,9 @@ class Client(BaseClient[LockRequest]):
                         raise
                     log_deposed(lock, e)
                 deposed = lock.deposed
-                run(give_back(state_of(lock)))
+                run(give_back(self._core, state_of(lock)))
             except BaseException:  # from lead, or from a signal at any point
-                run(give_back(state_of(lock)))
+                run(give_back(self._core, state_of(lock)))
                 raise
             if not deposed:
                 return result

@@ -1,10 +1,9 @@
 """The state of a client, which the threaded and asyncio APIs share. Each job has a module:
 
-    client, aio -> acquisition, release, metadata, watch, history -> Core -> renewer, cleanup -> servers
+    client, aio -> acquisition, release, metadata, watch, history -> Core -> renewer -> cleanup -> servers -> stream
 
 All of it runs in the background thread (see thread.py), as coroutines that never wait for each
-other's locks. Other threads only look at leases and holds (see leases.py), and start the fast paths
-in acquisition.py and release.py.
+other's locks. Other threads only look at leases and holds (see leases.py).
 """
 
 import asyncio
@@ -21,11 +20,11 @@ from .callbacks import flush_callbacks
 from .cleanup import Cleanup
 from .clock import now
 from .errors import ClosedError, LostError, ReleasedError
-from .holds import Hold as Hold, HoldState, Recall as Recall, Replace as Replace  # released programs and pickles use this path
-from .leases import LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue
+from .holds import Hold as Hold, Replace as Replace  # released programs and pickles use this path
+from .leases import HoldState, LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue, Recall as Recall
 from .proto import v1_pb2 as pb
 from .renewer import Renewer
-from .servers import FOREVER, TLS, Cluster, Servers, rng
+from .servers import TLS, Cluster, Servers, rng
 from .thread import loop, prepare_grpc, spawn, started
 
 CLOSE_TIMEOUT = 2.0  # seconds that close waits for running work and for a server
@@ -62,24 +61,29 @@ class Core:
         token_file: Optional[str],
         timeout: float,
         on_warning: Optional[Callable[[LateRenewal], None]],
+        unary: bool = False,
     ) -> None:
         prepare_grpc()
-        self.servers = Servers(endpoints, tls, token_file)
+        self.servers = Servers(endpoints, tls, token_file, unary)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
         self.timeout = validate.seconds("timeout", timeout, positive=True)
-        self.renewer = Renewer(self, on_warning)
         self.cleanup = Cleanup(self.servers)
+        self.renewer = Renewer(self.servers, self.cleanup, self.owner, on_warning)
         self.servers.replaced = self._on_cluster_change
+        self.servers.listener = self.renewer
         self.acquiring: Set["asyncio.Task[Any]"] = set()
         self.unclaimed: Dict[object, Callable[[], None]] = {}  # by acquisition, how to discard its grant; see Acquisition.claim
         self._work: Set["asyncio.Task[Any]"] = set()  # background tasks
-        self._probing = False
-        self.closed = False
         self._busy: Dict[LeaseState, Set[HoldState]] = {}  # after close, the holds whose work still runs
         self._idle: Optional[asyncio.Event] = None  # set when there are none
         self._closing: Optional["asyncio.Task[None]"] = None
         self.pid = os.getpid()
         _open_clients.add(self)
+
+    @property
+    def closed(self) -> bool:
+        """Whether close has started."""
+        return self.renewer.closed
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
         """Starts background work without waiting for it."""
@@ -158,7 +162,7 @@ class Core:
                 break  # otherwise either cluster may have granted it; a retry returns the same lease
         self.own()
         doubtful = now() - sent > ttl / 4
-        lease = LeaseState(self, cluster, id, ttl, sent, doubtful=doubtful)
+        lease = LeaseState(self.renewer, cluster, id, ttl, sent, doubtful=doubtful)
         self.renewer.keep_alive(lease)
         try:
             if doubtful:
@@ -167,13 +171,6 @@ class Core:
             self.renewer.end(lease, ReleasedError("the lease was abandoned"))  # it has no holds, so it can just expire
             raise
         return lease
-
-    def start_probe(self, ttl: float = FOREVER) -> None:
-        """Starts the liveness probe. Call it before there is a lock to lose or an event to miss."""
-        if not self._probing:
-            self._probing = True
-            self.spawn(self.servers.probe())
-        self.servers.shortest_ttl = min(self.servers.shortest_ttl, ttl)
 
     def _on_cluster_change(self) -> None:
         """Ends all leases when a different cluster responds.
@@ -219,9 +216,10 @@ class Core:
         """Marks the client closed and releases everything else in the same step, so later releases
         can rely on it.
         """
-        self.closed = True
+        self.renewer.closed = True
         for task in list(self.acquiring):
             task.cancel()
+        self.servers.fast_path.flush()  # the tasks that take over start before _close
         for acquisition in self.unclaimed.copy():
             discard = self.unclaimed.pop(acquisition, None)  # its caller may have claimed it meanwhile
             if discard:
@@ -259,7 +257,7 @@ class Core:
         if self.acquiring:
             await asyncio.wait(self.acquiring)
         await self.cleanup.drain(CLOSE_TIMEOUT)
-        for task in self._work:
+        for task in self._work | self.renewer.tasks:
             task.cancel()
         self.servers.shut_down()
 
@@ -269,8 +267,8 @@ _MOVED = {
     "acquisition": ("Acquisition",),
     "attempts": ("Attempts", "DEFAULT_TTL"),
     "cleanup": ("HANDOVER_GRACE",),
-    "holds": ("HoldLimit", "Wanted"),
-    "leases": ("local_deadline", "lost", "seconds"),
+    "holds": ("Wanted",),
+    "leases": ("HoldLimit", "local_deadline", "lost", "seconds"),
     "locks": ("log_deposed",),
     "metadata": ("MAX_METADATA", "REPLACED", "VALUE", "add_replaced"),
     "renewer": ("MAX_RENEW_INTERVAL", "loss_error", "notify"),

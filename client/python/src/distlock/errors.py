@@ -6,7 +6,7 @@ from typing import Any, Dict, Optional, Tuple, Type
 
 import grpc
 
-from .proto import details_pb2, v1_pb2 as pb
+from .proto import details_pb2, stream_pb2, v1_pb2 as pb
 
 
 class DistlockError(Exception):
@@ -179,7 +179,10 @@ _BY_CODE: Dict[grpc.StatusCode, Type[DistlockError]] = {
     grpc.StatusCode.OUT_OF_RANGE: OutOfRangeError,
 }
 
+_CODES = {code.value[0]: code for code in grpc.StatusCode}
+
 NO_RESPONSE = "no response"  # within the timeout of one attempt
+CONNECTION_LOST = "the connection was lost"
 
 # Without a reason, these codes mean that a proxy or a lost connection ended the call.
 _TRANSIENT = (grpc.StatusCode.CANCELLED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
@@ -203,8 +206,17 @@ _MISMATCHES = (
 
 def from_rpc_error(error: grpc.RpcError) -> DistlockError:
     """Converts a gRPC error to a DistlockError."""
-    code, message = error.code(), error.details() or ""
-    info, problem = _details(error.trailing_metadata())
+    return _convert(error.code(), error.details() or "", *_details(error.trailing_metadata()))
+
+
+def from_failure(failure: stream_pb2.Failure) -> DistlockError:
+    """Converts the failure of an operation on a stream to the error of the same unary call."""
+    info, problem = details_pb2.ErrorInfo(reason=failure.reason, metadata=dict(failure.metadata)), pb.Problem()
+    problem.CopyFrom(failure.problem)  # a reference would keep the whole batch in memory
+    return _convert(_CODES.get(failure.code, grpc.StatusCode.UNKNOWN), failure.message, info, problem)
+
+
+def _convert(code: grpc.StatusCode, message: str, info: details_pb2.ErrorInfo, problem: pb.Problem) -> DistlockError:
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:  # from either side
         return TransientError(NO_RESPONSE)
     for pattern, meaning in _MISMATCHES if message.startswith(_CONNECT_FAILED) else ():

@@ -117,8 +117,9 @@ class BaseClient(LockSource[RequestT]):
         token_file: Optional[str] = None,
         timeout: float = 10,
         on_warning: Optional[Callable[[LateRenewal], None]] = None,
+        unary: bool = False,
     ) -> None:
-        self._core = Core(endpoints, owner, tls, token_file, timeout, on_warning)
+        self._core = Core(endpoints, owner, tls, token_file, timeout, on_warning, unary)
         if not endpoints:
             environment.warn_if_ignored()
 

@@ -3,9 +3,9 @@
 import asyncio
 from typing import Callable, Dict, MutableMapping
 
+from .core import Core
 from .errors import DistlockError, LeaseGoneError, NotHeldError
-from .holds import HoldState
-from .leases import lost
+from .leases import HoldState, lost
 from .proto import v1_pb2 as pb
 
 VALUE = "value"  # metadata key for a lock's value
@@ -13,34 +13,34 @@ REPLACED = "replaced"  # metadata key for the owners displaced by Replace, most 
 MAX_METADATA = 4096  # bytes that a server accepts
 
 
-async def set_value(hold: HoldState, value: str) -> None:
+async def set_value(core: Core, hold: HoldState, value: str) -> None:
     """Replaces the value entry in a hold's metadata."""
-    await _update(hold, lambda: {**hold.metadata, VALUE: value})
+    await _update(core, hold, lambda: {**hold.metadata, VALUE: value})
 
 
-async def set_metadata(hold: HoldState, metadata: Dict[str, str]) -> None:
+async def set_metadata(core: Core, hold: HoldState, metadata: Dict[str, str]) -> None:
     """Replaces a hold's metadata. Concurrent calls take effect in the order in which they started."""
     metadata = dict(metadata)
     add_replaced(metadata, hold.metadata.get(REPLACED, ""))
-    await _update(hold, lambda: metadata)
+    await _update(core, hold, lambda: metadata)
 
 
-async def _update(hold: HoldState, build_metadata: Callable[[], Dict[str, str]]) -> None:
+async def _update(core: Core, hold: HoldState, build_metadata: Callable[[], Dict[str, str]]) -> None:
     hold.metadata_lock = hold.metadata_lock or asyncio.Lock()
     async with hold.metadata_lock:  # otherwise the retry of an earlier call could undo this one
-        await _send(hold, build_metadata())
+        await _send(core, hold, build_metadata())
 
 
-async def _send(hold: HoldState, metadata: Dict[str, str]) -> None:
+async def _send(core: Core, hold: HoldState, metadata: Dict[str, str]) -> None:
     while True:
         hold.check()
         replaces = hold.revision
         request = pb.SetMetadataRequest(lease_id=hold.lease.id, name=hold.name, token=hold.token, metadata=metadata, replaces=replaces)
         try:
-            revision = (await hold.core.call(request, cluster=hold.lease.cluster)).revision
+            revision = (await core.call(request, cluster=hold.lease.cluster)).revision
         except (NotHeldError, LeaseGoneError) as e:
             gone = lost(f'lock "{hold.name}"', e.problem)
-            hold.core.renewer.end_hold(hold, gone)
+            core.renewer.end_hold(hold, gone)
             raise gone from None
         except DistlockError as e:
             if e.reason != "REVISION_DISAGREES" or e.problem.revision == replaces:

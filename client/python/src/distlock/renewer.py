@@ -11,38 +11,86 @@ a lease's holds, except to end them, to warn about them or to look for unlisted 
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Callable, Optional, Set
+import itertools
+from typing import Any, Callable, Coroutine, Dict, Optional, Set
 
 from .backoff import renewal_pause
 from .callbacks import notify
+from .cleanup import Cleanup
 from .clock import now
 from .errors import DistlockError, LostError, TransientError, UnavailableError, cause_name
-from .holds import HoldState
-from .leases import LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, lost, seconds
+from .leases import HoldState, LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, lost, seconds
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT
+from .servers import FOREVER, MAX_ATTEMPT, Servers
+from .thread import spawn
 
-if TYPE_CHECKING:
-    from .core import Core
-
-MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal reports a recall or a loss
+MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal is certain to report a recall or a loss
 MAX_SHARING_DELAY = 0.25  # seconds that doubtful grants wait for a pending renewal, to share the next
 MAX_SLEEP = 1.0  # seconds, because timers do not advance while the machine is suspended
+MAX_REFRESHED = 256  # leases that a new stream renews early; the others move to it with their next renewal
+MAX_EARLY = 256  # IDs of leases that needed a renewal before their grants arrived
 
 
 class Renewer:
     """Keeps the leases of one client alive, and reports the loss of their holds."""
 
-    def __init__(self, core: "Core", on_warning: Optional[Callable[[LateRenewal], None]]) -> None:
-        self._core = core
+    def __init__(self, servers: Servers, cleanup: Cleanup, owner: str, on_warning: Optional[Callable[[LateRenewal], None]]) -> None:
+        self._servers = servers
+        self._cleanup = cleanup
+        self._owner = owner
         self._on_warning = on_warning
-        self.leases: Set[LeaseState] = set()  # includes leases requested on the fast path
+        self._by_id: Dict[int, LeaseState] = {}  # a restarted in-memory server reuses IDs, and the latest lease wins
+        self._early: Dict[int, None] = {}  # oldest first; see refresh
+        self.leases: Set[LeaseState] = set()
+        self.tasks: Set["asyncio.Task[Any]"] = set()
+        self.closed = False  # the client is closed
 
     def keep_alive(self, lease: LeaseState) -> None:
         """Renews a lease until it ends, and reports its loss by the deadline."""
         self.leases.add(lease)
-        self._core.start_probe(lease.ttl)
+        self._by_id[lease.id] = lease
+        self._servers.start_probe(lease.ttl)
         self._wake_at(lease, lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL))
+        if lease.id in self._early:
+            del self._early[lease.id]
+            self.refresh(lease.id)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        return spawn(self.tasks, work)
+
+    # The stream's events.
+
+    def refresh(self, lease_id: int) -> None:
+        """Renews a lease now, or as soon as its grant arrives."""
+        lease = self._by_id.get(lease_id)
+        if lease:
+            lease.stale = True
+            self._wake_at(lease, renewal_due(lease))
+            return
+        self._early[lease_id] = None
+        if len(self._early) > MAX_EARLY:
+            del self._early[next(iter(self._early))]
+
+    def refresh_latest(self) -> None:
+        """Renews the latest leases on a new stream, so that the server pushes their events there."""
+        for lease_id in itertools.islice(reversed(self._by_id), MAX_REFRESHED):
+            self.refresh(lease_id)
+
+    def apply_loss(self, loss: pb.Loss) -> None:
+        """Applies a loss that the server has pushed."""
+        lease = self._by_id.get(loss.lease_id)
+        if lease and not loss.token:
+            self.end(lease, LostError(f"lease {lease.id}", cause_name(loss.cause), loss.by, loss.reason))
+        elif lease and loss.token in lease.holds:
+            self.end_hold(lease.holds[loss.token], loss_error(lease.holds[loss.token], loss))
+        else:
+            self.fetch_news(loss.lease_id)
+
+    def fetch_news(self, lease_id: int) -> None:
+        """Handles a pushed recall, whose deadline only a renewal reports, or a loss that overtook its grant."""
+        if lease_id in self._by_id:
+            self._by_id[lease_id].pushes += 1
+        self.refresh(lease_id)
 
     # Grants.
 
@@ -132,11 +180,11 @@ class Renewer:
     def renew(self, lease: LeaseState) -> "asyncio.Task[None]":
         """Starts one renewal."""
         lease.renewals += 1
-        lease.last_attempt, lease.retry_at = now(), None
-        return self._core.spawn(self._send(lease, lease.renewals, lease.last_attempt))
+        lease.last_attempt, lease.retry_at, lease.stale = now(), None, False
+        return self._spawn(self._send(lease, lease.renewals, lease.last_attempt))
 
     async def _send(self, lease: LeaseState, number: int, sent: float) -> None:
-        servers, pause = self._core.servers, 0.0
+        servers, pause = self._servers, 0.0
         try:
             response = await servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
         except DistlockError as e:
@@ -181,7 +229,7 @@ class Renewer:
         lease.unchecked = lease.unchecked or lease.has_unlisted_losses(known)
         if lease.unchecked and not lease.checking:
             lease.checking = True
-            self._core.spawn(self._check_holds(lease))
+            self._spawn(self._check_holds(lease))
 
     async def _check_holds(self, lease: LeaseState) -> None:
         """Checks the token of every visible hold. An acquisition verifies its hidden hold itself."""
@@ -189,12 +237,16 @@ class Renewer:
             while lease.unchecked:
                 lease.unchecked = False
                 for hold in [hold for hold in lease.holds.values() if not hold.hidden]:
-                    if not hold.ended and not await self._core.check_token(hold.name, hold.token):
+                    if not hold.ended and not await self._is_live(hold):
                         self.end_hold(hold, LostError(f'lock "{hold.name}"', "force-released"))
         except DistlockError:
             lease.unchecked = True  # the next renewal starts again
         finally:
             lease.checking = False
+
+    async def _is_live(self, hold: HoldState) -> bool:
+        request = pb.CheckTokenRequest(name=hold.name, token=hold.token)
+        return bool((await self._servers.call(lambda: request, now() + MAX_ATTEMPT)).live)
 
     # Ending leases and holds. The first outcome is final, and a passed deadline comes first.
 
@@ -204,6 +256,8 @@ class Renewer:
         if lease not in self.leases:
             return
         self.leases.remove(lease)
+        if self._by_id.get(lease.id) is lease:
+            del self._by_id[lease.id]
         if lease.timer:
             lease.timer.cancel()
         for task in lease.acquiring:
@@ -216,7 +270,7 @@ class Renewer:
         # A recall or a maximum hold time also shortens an implicit lease. The server ends such a hold itself.
         in_use = not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)
         if is_unreachable(error) and in_use:
-            self._core.spawn(self._revoke_later(lease))
+            self._spawn(self._revoke_later(lease))
 
     def end_hold(self, hold: HoldState, error: DistlockError) -> None:
         """Ends a hold that the server has ended, or that the client is about to release."""
@@ -241,13 +295,13 @@ class Renewer:
         elif hold.token in lease.holds:
             self._remove(hold)
             lease.given_up.add(hold.token)
-            self._core.spawn(self._release_later(hold))
+            self._spawn(self._release_later(hold))
 
     async def _revoke_later(self, lease: LeaseState) -> None:
         """Revokes a lost lease, once the caller has had time to stop."""
         await asyncio.sleep(lease.ttl / 3)
-        request = pb.RevokeRequest(lease_id=lease.id, by=self._core.owner, own=True)
-        self._core.cleanup.start(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
+        request = pb.RevokeRequest(lease_id=lease.id, by=self._owner, own=True)
+        self._cleanup.start(request, None, max(lease.last_attempt + lease.ttl, now()), lease.cluster)
 
     async def _release_later(self, hold: HoldState) -> None:
         """Releases a lost hold in the same way. A release starts no lock-delay, so this also waits for that."""
@@ -257,7 +311,7 @@ class Renewer:
         async with lease.releasing:  # many holds can end together, and must not crowd out renewals
             if hold.token in lease.given_up and not lease.ended:
                 lease.given_up.remove(hold.token)
-                await asyncio.wait({self._core.cleanup.start(hold.release_request(), lease, now())})
+                await asyncio.wait({self._cleanup.start(hold.release_request(), lease, now())})
 
     def _remove(self, hold: HoldState) -> None:
         """Removes an ended hold from its lease, and runs its callbacks once."""
@@ -265,7 +319,7 @@ class Renewer:
             return
         if isinstance(hold.ended, LostError):
             show(hold, hold.on_lost)
-        if isinstance(hold.ended, LostError) or self._core.closed:
+        if isinstance(hold.ended, LostError) or self.closed:
             stop_work(hold)
 
 
@@ -276,8 +330,8 @@ def renewal_due(lease: LeaseState) -> float:
     attempts in a row can be lost and the third is still sent at half of the TTL.
     """
     interval = min(lease.ttl / (12 if lease.lagging else 3), MAX_RENEW_INTERVAL)
-    needed = 0 if lease.awaited >= lease.acknowledged else lease.sent + interval
-    patience = min(lease.ttl / 12, MAX_SHARING_DELAY if lease.awaited == lease.renewals else FOREVER)
+    needed = 0 if lease.stale or lease.awaited >= lease.acknowledged else lease.sent + interval
+    patience = min(lease.ttl / 12, MAX_SHARING_DELAY if lease.stale or lease.awaited == lease.renewals else FOREVER)
     return max(needed, lease.last_attempt + patience if lease.retry_at is None else lease.retry_at)
 
 

@@ -8,15 +8,17 @@ import re
 import ssl
 import stat
 import weakref
-from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Callable, Dict, List, NamedTuple, Optional, Sequence, Set, Tuple
 
 import grpc
 
 from . import validate
 from .backoff import Backoff, DialLimit, jitter
 from .callbacks import log_warning
+from .calls import FOREVER as FOREVER, Call, Cluster as Cluster, FastPath, when_done
 from .clock import now
 from .errors import (
+    CONNECTION_LOST,
     NO_RESPONSE,
     DistlockError,
     ExhaustedError,
@@ -34,7 +36,8 @@ from .errors import (
 from .expiry import ExpiryWarning
 from .levels import Need, required_level
 from .proto import v1_pb2 as pb
-from .thread import connect, disconnect
+from .stream import FIELDS, STREAM_REJECTED, Listener, Stream
+from .thread import connect, disconnect, spawn
 
 DEFAULT_ENDPOINT = "localhost:50051"
 
@@ -44,7 +47,7 @@ SEEK_PAUSE = 1.0  # seconds after a failed attempt to reach the leader, during w
 SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the client has switched away from it
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 SILENCE_WARNING = 3.0  # seconds without any response, after which a wait for a lock logs a warning
-FOREVER = float("inf")
+MIN_STREAM_PAUSE, MAX_STREAM_PAUSE = 1.0, 30.0  # seconds between streams that fail their probes
 
 # Not the global generator: a program that seeds it would reuse other clients' request IDs.
 rng = random.SystemRandom()
@@ -138,16 +141,10 @@ def read(file: str, secret: bool = False) -> bytes:
         raise InvalidError(f"{file}: {e.strerror}") from e
 
 
-class Cluster:
-    """The identity of a cluster that has responded.
-
-    Each cluster numbers its leases and tokens from 1, so the same numbers mean something else in a
-    different cluster, which may later appear at the same address.
-    """
-
-    def __init__(self, id: str = "") -> None:
-        self.id = id  # "" until a response reports it
-        self.has_no_id = False  # a response had no ID: the server is older, or in-memory
+def is_loopback(endpoint: str) -> bool:
+    """Reports whether an endpoint is on this machine."""
+    host = endpoint.rpartition(":")[0].strip("[]")
+    return host in ("localhost", "::1") or host.startswith("127.")
 
 
 def is_cluster_specific(request: Any) -> bool:
@@ -166,18 +163,10 @@ def is_cluster_specific(request: Any) -> bool:
     return not isinstance(request, (pb.GrantRequest, pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.HistoryRequest, pb.StatusRequest))
 
 
-class Sent(NamedTuple):
-    """One attempt of a call, in flight or finished, and its connection."""
-
-    call: Any
-    channel: Optional[grpc.Channel]
-    cluster: Cluster
-
-
 class Servers:
     """The cluster members, or the single server. Only the background thread uses this class."""
 
-    def __init__(self, endpoints: Sequence[str], tls: Optional[TLS], token_file: Optional[str]) -> None:
+    def __init__(self, endpoints: Sequence[str], tls: Optional[TLS], token_file: Optional[str], unary: bool = False) -> None:
         self._endpoints: List[str] = [e for text in endpoints for e in validate.endpoints(text)] or [DEFAULT_ENDPOINT]
         self._tls = tls
         self._token_file = token_file
@@ -198,6 +187,16 @@ class Servers:
         self._heard = -FOREVER  # when any server last responded
         self._warned = False  # about the silence since then
         self._shut_down = False
+        self._tasks: Set["asyncio.Task[Any]"] = set()
+        self._probing = False
+        self._unrepeatable = 0  # pending calls that a switch of endpoints would fail
+        self._unary = unary
+        self._stream: Optional[Stream] = None  # on the current channel, once it has passed its probe
+        self._headers_checked: Optional[Stream] = None  # the stream whose token was current in this iteration of the loop
+        self._opening: Optional["asyncio.Task[None]"] = None  # opens the next stream, and pauses if that fails
+        self._stream_pause = MIN_STREAM_PAUSE
+        self.listener: Optional[Listener] = None
+        self.fast_path = FastPath()
         self.cluster = Cluster()  # the cluster that responded last
         self.replaced: Callable[[], None] = lambda: None  # called when a different cluster responds
         self.waiting = 0  # pending calls and watches
@@ -225,8 +224,7 @@ class Servers:
         """Returns the authorization header, if there is a token."""
         if not self._token_file:
             return None
-        host = self._endpoints[self._current].rpartition(":")[0].strip("[]")
-        if not self._tls and host not in ("localhost", "::1") and not host.startswith("127."):
+        if not self._tls and not is_loopback(self._endpoints[self._current]):
             raise InvalidError("cannot send a token to a remote server without TLS; pass tls=distlock.TLS(ca)")
         return (("authorization", self._token()),)
 
@@ -250,21 +248,6 @@ class Servers:
             return
         self.cluster = Cluster(id)
         self.replaced()
-
-    def _cluster_id_callback(self, cluster: Cluster) -> Callable[[Any], None]:
-        """Returns a callback that records the cluster ID from the first response before the caller
-        sees it.
-        """
-        event_loop = asyncio.get_running_loop()
-
-        def on_done(call: Any) -> None:
-            if call.code() is grpc.StatusCode.OK:
-                id = dict(call.initial_metadata()).get(CLUSTER_KEY, "")
-                cluster.has_no_id = not id
-                with contextlib.suppress(RuntimeError):  # the loop is closed
-                    event_loop.call_soon_threadsafe(self.observe_cluster, cluster, id)
-
-        return on_done
 
     def method(self, kind: type) -> Any:
         """Returns the gRPC method for a request type, on the current connection.
@@ -346,7 +329,7 @@ class Servers:
         idle = self._idle
         level = (await self._await_response(self.send(pb.StatusRequest()))).level
         if idle is not self._idle:
-            raise TransientError("the connection was lost")
+            raise TransientError(CONNECTION_LOST)
         self._level = level
 
     def _check(self, need: Need, learned: bool) -> None:
@@ -385,38 +368,54 @@ class Servers:
             self._current = (self._current + 1) % len(self._endpoints)
         self.close()
 
-    def _follow(self, leader: str) -> None:
-        """Switches to the leader if it is reachable. Otherwise, other members forward calls."""
+    def _follow(self, leader: str, verify: bool = False) -> None:
+        """Switches to the leader if it is reachable. Otherwise, other members forward calls.
+
+        verify is for a follower that works: from here, the leader's address may belong to another cluster.
+        """
         if self._seeking and self._seeking[0] == leader and not self._seeking[1].done():
             return
         if self._seeking:
             self._seeking[1].cancel()
         if not self._shut_down:
-            self._seeking = leader, asyncio.ensure_future(self._seek(leader))
+            self._seeking = leader, asyncio.ensure_future(self._seek(leader, verify))
 
-    async def _seek(self, leader: str) -> None:
+    async def _seek(self, leader: str, verify: bool) -> None:
         """Tries the leader once. It may be dead, so only another redirect causes another dial."""
         if leader == self._endpoints[self._current]:
             return
-        if not await self._is_reachable(leader):
+        if not await self._is_reachable(leader, verify):
             await asyncio.sleep(jitter(SEEK_PAUSE))
-        elif leader != self._endpoints[self._current]:
+            return
+        while verify and self._unrepeatable:
+            await asyncio.sleep(0.01)
+        if leader != self._endpoints[self._current]:
             self.switch_endpoint(self._channel, leader, keep=self._responded_recently())
 
-    async def _is_reachable(self, endpoint: str) -> bool:
+    async def _is_reachable(self, endpoint: str, verify: bool) -> bool:
         """Reports whether an endpoint responds, and if so keeps the connection as a spare."""
         channel, reachable = self._connect(endpoint), False
         try:
             check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
             call = check.future(b"", timeout=MAX_ATTEMPT)
             await wait_done(call)
-            reachable = call.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+            responds = call.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
+            reachable = responds and (not verify or await self._is_same_cluster(endpoint, channel))
             return reachable
         finally:
             if reachable:
                 self._keep_spare(endpoint, channel)
             else:
                 disconnect(channel)
+
+    async def _is_same_cluster(self, endpoint: str, channel: grpc.Channel) -> bool:
+        """Reports whether an endpoint serves this client as a member of its cluster. An empty renewal needs no permission."""
+        if self._token_file and not self._tls and not is_loopback(endpoint):
+            return False
+        keep_alive: Any = channel.unary_unary(_CALLS[pb.KeepAliveRequest][0])
+        call = keep_alive.future(b"", timeout=MAX_ATTEMPT, metadata=self.headers(pb.KeepAliveRequest))
+        await wait_done(call)
+        return call.code() is grpc.StatusCode.OK and pb.KeepAliveResponse.FromString(call.result()).cluster_id == self.cluster.id != ""
 
     def _record_response(self, channel: Optional[grpc.Channel]) -> None:
         self._heard, self._warned = now(), False
@@ -434,7 +433,7 @@ class Servers:
 
     def failed(self, channel: Optional[grpc.Channel], error: DistlockError) -> None:
         """Switches to the next endpoint, if there is one, after a server failed a request."""
-        stays = error.reason == "OTHER_CLUSTER" or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
+        stays = error.reason in ("OTHER_CLUSTER", STREAM_REJECTED) or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
         if stays or channel is None or channel is not self._channel:
             return
         if is_failed_dial(error):
@@ -442,7 +441,7 @@ class Servers:
         if len(self._endpoints) > 1:
             slow = str(error) == NO_RESPONSE and self._responded_recently()
             self.switch_endpoint(channel, keep=slow or error.reason != "")
-        elif is_failed_dial(error) and not self.waiting:  # pending calls must see this error, which proves that they were not sent
+        elif is_failed_dial(error) and not self.waiting and not self.fast_path.is_busy:  # pending calls must see this error, which proves that they were not sent
             self.close()  # gRPC would keep dialing in the background
 
     def close(self) -> None:
@@ -450,6 +449,9 @@ class Servers:
         channel, self._channel = self._channel, None
         self._methods, self._last_response = {}, -FOREVER
         self._calls.clear()
+        if self._opening:
+            self._opening.cancel()
+        self._stream, self._opening, self._stream_pause = None, None, MIN_STREAM_PAUSE
         if channel is not None:
             disconnect(channel)
 
@@ -458,11 +460,13 @@ class Servers:
         self._shut_down = True
         if self._seeking:
             self._seeking[1].cancel()
+        for task in self._tasks:
+            task.cancel()
         for endpoint in list(self._spares):
             self._close_spare(endpoint)
         self.close()
 
-    def send(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None, learned: bool = False) -> Sent:
+    def send(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None, learned: bool = False) -> Call:
         """Starts one attempt of a call. It raises only DistlockError, which background tasks rely
         on.
 
@@ -473,16 +477,88 @@ class Servers:
             raise LeaseGoneError("a different cluster responded; retry if this lease or lock belongs to the new cluster", "OTHER_CLUSTER")
         self._check(required_level(request), learned)
         try:
-            kind = type(request)
-            call = self.method(kind).future(request, timeout=timeout if timeout < FOREVER else None, metadata=self.headers(kind))
-            self.track(call)
-            if not self.cluster.id and not self.cluster.has_no_id and kind is not pb.StatusRequest:
-                call.add_done_callback(self._cluster_id_callback(self.cluster))
-            return Sent(call, self._channel, self.cluster)
+            call = Call(type(request), self._channel, self.cluster, timeout)
+            stream = self._usable_stream() if call.kind in FIELDS else None
+            if not stream or not stream.send(call, request):
+                self._send_unary(call, request)
+            return call
         except DistlockError:
             raise
         except Exception as e:  # for example, gRPC could not start a thread
             raise TransientError(str(e)) from e
+
+    def _send_unary(self, call: Call, request: Any) -> None:
+        future = self.method(call.kind).future(request, timeout=call.timeout if call.timeout < FOREVER else None, metadata=self.headers(call.kind))
+        call.channel, call.abort = self._channel, lambda _: future.cancel()  # method may have opened the channel
+        self.track(future)
+        when_done(future, lambda: self._finish_unary(call, future))
+
+    def _finish_unary(self, call: Call, future: Any) -> None:
+        if future.cancelled() or future.code() is not grpc.StatusCode.OK:
+            call.finish(None, TransientError(CONNECTION_LOST) if future.cancelled() else from_rpc_error(future))
+            return
+        response, cluster = future.result(), call.cluster
+        self._record_response(call.channel)
+        if not cluster.id and not cluster.has_no_id and call.kind is not pb.StatusRequest:
+            id = dict(future.initial_metadata()).get(CLUSTER_KEY, "")
+            cluster.has_no_id = not id
+            self.observe_cluster(cluster, id)
+        call.finish(response)
+        if call.channel is self._channel:
+            self._move_to_stream(leases_in(response))
+
+    def _usable_stream(self) -> Optional[Stream]:
+        """Returns the stream, unless it has ended or was opened with another token or for another cluster."""
+        stream = self._stream
+        if not stream or not stream.is_open:
+            return None
+        if stream.cluster is not self.cluster or stream is not self._headers_checked and stream.headers != self.headers(pb.AcquireRequest):
+            stream.retire()
+            return None
+        if self._token_file and not self._headers_checked:  # one read of the file serves a whole batch
+            self._headers_checked = stream
+            asyncio.get_running_loop().call_soon(setattr, self, "_headers_checked", None)
+        return stream
+
+    def _move_to_stream(self, lease_ids: List[int]) -> None:
+        """Gets the events of leases pushed, after a unary call has granted or renewed them."""
+        if self._unary or not lease_ids or not self.listener:
+            return
+        if self._stream and self._stream.is_open:
+            for lease_id in lease_ids:
+                self.listener.refresh(lease_id)
+        elif not self._opening or self._opening.done():
+            self._opening = spawn(self._tasks, self._open_stream(self.listener))
+
+    async def _open_stream(self, listener: Listener) -> None:
+        """Opens a stream, and starts to use it if it passes its probe. See stream.py."""
+        assert self._channel is not None
+        probe = Call(pb.KeepAliveRequest, self._channel, self.cluster, MAX_ATTEMPT)
+        try:
+            stream = Stream(self._channel, self.cluster, self.headers(probe.kind), self._on_message)
+        except Exception:  # for example, a thread could not start
+            return
+        self.track(stream)
+        stream.send(probe, pb.KeepAliveRequest())
+        await probe.wait()
+        if not probe.error:
+            self.observe_cluster(stream.cluster, stream.cluster_id)
+            self._stream, self._stream_pause = stream, MIN_STREAM_PAUSE
+            listener.refresh_latest()
+            return
+        stream.cancel()
+        if isinstance(probe.error, TransientError) and probe.error.leader:
+            self._follow(probe.error.leader, verify=True)
+        await asyncio.sleep(jitter(self._stream_pause))
+        self._stream_pause = min(2 * self._stream_pause, MAX_STREAM_PAUSE)
+
+    def _on_message(self, stream: Stream, message: Any) -> None:
+        self._record_response(stream.channel)
+        if stream.cluster is self.cluster and self.listener:
+            for loss in message.losses:
+                self.listener.apply_loss(loss)
+            for recall in message.recalls:
+                self.listener.fetch_news(recall.lease_id)
 
     async def call_once(self, request: Any, timeout: float = MAX_ATTEMPT, cluster: Optional[Cluster] = None) -> Any:
         """Makes one attempt of a call. After a TransientError, a retry may succeed at the next
@@ -497,37 +573,35 @@ class Servers:
                 self.failed(sent.channel, e)
             raise
 
-    async def _await_response(self, sent: Sent) -> Any:
+    async def _await_response(self, sent: Call) -> Any:
+        unrepeatable = sent.kind in (pb.ForceReleaseRequest, pb.RecallRequest)
         self.waiting += 1
+        self._unrepeatable += unrepeatable
         try:
-            await wait_done(sent.call)
-            response = sent.call.result()
-            self._record_response(sent.channel)
-            return response
-        except grpc.FutureCancelledError:  # the connection was closed
-            raise TransientError("the connection was lost") from None
-        except grpc.RpcError as e:
-            error = from_rpc_error(e)
-            if error.reason:
-                self._record_response(sent.channel)
-            if isinstance(error, TransientError):
-                self.observe_cluster(sent.cluster, error.cluster)
-                if error.leader:
-                    self._follow(error.leader)
-                # A connection keeps the credentials that it was opened with. A new one reloads them.
-                if error.permanent or error.reason == "CERTIFICATE_EXPIRED":
-                    self.switch_endpoint(sent.channel)
-            raise error from None
+            await sent.wait()
         finally:
             self.waiting -= 1
-            sent.call.cancel()
+            self._unrepeatable -= unrepeatable
+        error = sent.error
+        if not error:
+            return sent.response
+        if error.reason:
+            self._record_response(sent.channel)
+        if isinstance(error, TransientError):
+            self.observe_cluster(sent.cluster, error.cluster)
+            if error.leader:
+                self._follow(error.leader)
+            # A connection keeps the credentials that it was opened with. A new one reloads them.
+            if error.permanent or error.reason == "CERTIFICATE_EXPIRED":
+                self.switch_endpoint(sent.channel)
+        raise error from None
 
     async def call(
         self,
         make: Callable[[], Any],
         deadline: float,
         attempt_timeout: float = MAX_ATTEMPT,
-        sent: Optional[Sent] = None,
+        sent: Optional[Call] = None,
         once: bool = False,
         known: bool = False,
         cluster: Optional[Cluster] = None,
@@ -589,7 +663,14 @@ class Servers:
             pause = backoff.next_pause(1 if stayed else len(self._endpoints), now() - started if attempt_timeout == FOREVER else 0)
             await asyncio.sleep(min(pause, max(deadline - now(), 0)))
 
-    async def probe(self) -> None:
+    def start_probe(self, ttl: float = FOREVER) -> None:
+        """Starts the liveness probe. Call it before there is a lock to lose or an event to miss."""
+        if not self._probing and not self._shut_down:
+            self._probing = True
+            spawn(self._tasks, self._probe())
+        self.shortest_ttl = min(self.shortest_ttl, ttl)
+
+    async def _probe(self) -> None:
         """Probes the server until the client is closed, and switches endpoints if it stops
         responding.
 
@@ -625,14 +706,17 @@ class Servers:
         return call.code() is not grpc.StatusCode.DEADLINE_EXCEEDED  # other calls see an immediate error themselves
 
 
-async def wait_done(call: Any) -> None:
-    """Waits until a gRPC call completes. gRPC reports that from one of its own threads."""
-    loop = asyncio.get_running_loop()
+def leases_in(response: Any) -> List[int]:
+    """Returns the IDs of the leases that a response has granted or renewed, or has granted a hold under."""
+    if isinstance(response, pb.AcquireResponse):
+        return [response.hold.lease_id]
+    if isinstance(response, pb.KeepAliveResponse):
+        return [result.lease_id for result in response.results]
+    return [response.lease_id] if isinstance(response, pb.GrantResponse) else []
+
+
+async def wait_done(future: Any) -> None:
+    """Waits until a gRPC future is done."""
     done = asyncio.Event()
-
-    def notify(_: Any) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(done.set)
-
-    call.add_done_callback(notify)
+    when_done(future, done.set)
     await done.wait()

@@ -1,11 +1,14 @@
 """The background thread that renews leases, one per process, and gRPC's fork and greenlet setup."""
 
 import asyncio
+import collections
+import contextlib
+import contextvars
 import os
 import sys
 import threading
 import weakref
-from typing import Any, Callable, Coroutine, List, Optional, Set, TypeVar
+from typing import Any, Callable, Coroutine, Deque, Dict, Generic, List, Optional, Set, TypeVar
 
 import grpc
 import grpc.experimental.gevent
@@ -14,8 +17,6 @@ from grpc._cython import cygrpc
 from .errors import ClosedError, DistlockError
 
 T = TypeVar("T")
-
-FAST_PATH_TIMEOUT = 0.05  # seconds that call_fast waits
 
 _lock = threading.RLock()  # reentrant, because a signal handler may use a client during loop()
 _loop: Optional[asyncio.AbstractEventLoop] = None
@@ -82,88 +83,165 @@ def spawn(tasks: Set["asyncio.Task[Any]"], work: Coroutine[Any, Any, Any]) -> "a
     return task
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine in the background thread and waits for its result.
+class _Mailbox:
+    """Passes work between the background thread and its callers in batches, because waking a thread costs more than most jobs."""
 
-    If the caller is interrupted, the coroutine still starts and is canceled at its first await, so
-    that its cleanup runs. A concurrent.futures.Future is not safe here: Ctrl-C could leave its
-    internal lock held, and the background thread would then block forever.
+    def __init__(self) -> None:
+        self._posted: Deque[Callable[[], object]] = collections.deque()
+        self._batch = 0  # the number of batches that have started
+        self._woken_for = -1
+        self._finished: Dict[asyncio.AbstractEventLoop, List["asyncio.Future[None]"]] = {}
 
-    At exit, Python stops the thread before it closes the remaining generators, so calls from those
-    raise ClosedError.
+    def post(self, function: Callable[[], object]) -> None:
+        """Calls a function in the background thread. A signal at any point causes at most a redundant wakeup."""
+        self._posted.append(function)
+        batch = self._batch
+        if self._woken_for != batch:
+            loop().call_soon_threadsafe(self._run_batch)
+            self._woken_for = batch
+
+    def _run_batch(self) -> None:
+        self._batch += 1
+        for _ in range(len(self._posted)):
+            self._posted.popleft()()
+
+    def resolve(self, future: "asyncio.Future[None]") -> None:
+        """Resolves a future of another event loop, from the background thread."""
+        if not self._finished:
+            loop().call_soon(self._wake_callers)
+        self._finished.setdefault(future.get_loop(), []).append(future)
+
+    def _wake_callers(self) -> None:
+        finished, self._finished = self._finished, {}
+        for caller, futures in finished.items():
+            with contextlib.suppress(RuntimeError):  # the caller's loop is closed
+                caller.call_soon_threadsafe(_resolve_all, futures)
+
+
+def _resolve_all(futures: List["asyncio.Future[None]"]) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_result(None)
+
+
+_mailbox = _Mailbox()
+
+
+class Job(Generic[T]):
+    """Work that a thread or task waits for. The background thread calls begin, which must lead to finish or spawn.
+
+    If the caller is interrupted or canceled, the job still begins, and its task is canceled at its
+    first await, so that a release takes effect and cleanup runs.
+
+    Callers never use gRPC or a concurrent.futures.Future themselves: Ctrl-C could leave an internal
+    lock held, and the background thread would then block forever.
     """
-    if sys.is_finalizing():
-        work.close()
-        raise ClosedError("the program is exiting, and its clients are closed")
-    done = threading.Lock()
-    tasks: List["asyncio.Task[T]"] = []
 
-    def begin() -> None:
-        if not tasks:
-            tasks.append(loop().create_task(work))
-            tasks[0].add_done_callback(on_done)
+    _value: T
+    _error: Optional[BaseException] = None
+    _task: Optional["asyncio.Task[T]"] = None
+    _done: Optional[threading.Lock] = None  # for a thread
+    _future: "asyncio.Future[None]"  # for a task
+    cancelled = False
+    on_cancel: Optional[Callable[[], object]] = None  # makes a job without a task call finish or spawn now
 
-    def on_done(task: "asyncio.Task[T]") -> None:
-        task.cancelled() or task.exception()  # avoids asyncio's "never retrieved" warning
-        done.release()
+    def __init__(self, begin: Callable[["Job[T]"], object]) -> None:
+        self._begin: Optional[Callable[["Job[T]"], object]] = begin
+        self._context = contextvars.copy_context()
 
-    def cancel() -> None:
-        begin()
-        loop().call_soon(tasks[0].cancel)  # after its first step
+    def wait(self) -> T:
+        """Runs the job, and blocks until it has a result.
 
-    done.acquire()
-    try:
-        loop().call_soon_threadsafe(begin)
+        At exit, Python stops the thread before it closes the remaining generators, so calls from those
+        raise ClosedError.
+        """
+        if sys.is_finalizing():
+            raise ClosedError("the program is exiting, and its clients are closed")
+        done = self._done = threading.Lock()
         done.acquire()
-    except BaseException:  # raised by a signal handler, as for Ctrl-C
-        loop().call_soon_threadsafe(cancel)
-        raise
-    return tasks[0].result()
-
-
-def call_fast(send: Callable[[], Any]) -> Any:
-    """Starts a gRPC call in the background thread and returns its response.
-
-    This is faster than run because it needs no task. It returns None if the response is not
-    immediate, if the call fails, or if send returns no call. Exceptions from send propagate.
-
-    The calling thread must not start the call itself: Ctrl-C could leave gRPC's internal locks
-    held, which would block all later calls.
-    """
-    done = threading.Lock()
-    responses: List[Any] = []
-    errors: List[Exception] = []
-
-    def on_done(call: Any) -> None:
         try:
-            responses.append(call.result())
-        except (grpc.RpcError, grpc.FutureCancelledError):
-            pass  # the slow path reads the error from the call
-        done.release()
+            _mailbox.post(self._start)
+            done.acquire()
+        except BaseException:  # raised by a signal handler, as for Ctrl-C
+            _mailbox.post(self._cancel)
+            raise
+        return self._result()
 
-    def begin() -> None:
-        call = None
+    async def wait_async(self) -> T:
+        """Runs the job, and awaits its result."""
+        self._future = asyncio.get_running_loop().create_future()
+        _mailbox.post(self._start)
         try:
-            call = send()
-        except Exception as e:
-            errors.append(e)
-        if call:
-            call.add_done_callback(on_done)
+            await self._future
+        except asyncio.CancelledError:
+            _mailbox.post(self._cancel)
+            raise
+        return self._result()
+
+    def _result(self) -> T:
+        if self._error:
+            raise self._error
+        return self._task.result() if self._task else self._value
+
+    # The rest runs in the background thread.
+
+    def finish(self, value: T) -> None:
+        """Returns a value to the caller."""
+        self._value = value
+        self._wake()
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> None:
+        """Continues the job in a task, whose result the caller gets."""
+        self._task = loop().create_task(work)
+        self._task.add_done_callback(self._on_task_done)
+        if self.cancelled:
+            self._cancel()
+
+    def _start(self) -> None:
+        begin, self._begin = self._begin, None
+        try:
+            if begin:
+                self._context.run(begin, self)
+        except BaseException as e:
+            self._error = e
+            self._wake()
+
+    def _cancel(self) -> None:
+        self.cancelled = True
+        if self._begin:
+            self._start()
+        if self._task:
+            loop().call_soon(self._task.cancel)  # after its first step
+        elif self.on_cancel:
+            self.on_cancel()
+
+    def _on_task_done(self, task: "asyncio.Task[T]") -> None:
+        task.cancelled() or task.exception()  # avoids asyncio's "never retrieved" warning
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._done:
+            self._done.release()
         else:
-            done.release()
+            _mailbox.resolve(self._future)
 
-    done.acquire()
-    loop().call_soon_threadsafe(begin)
-    done.acquire(timeout=FAST_PATH_TIMEOUT)
-    if errors:
-        raise errors[0]
-    return responses[0] if responses else None
+
+def run(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine in the background thread and waits for its result."""
+    if sys.is_finalizing():
+        work.close()  # it will never start
+    return Job[T](lambda job: job.spawn(work)).wait()
+
+
+async def run_async(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine in the background thread and awaits its result."""
+    return await Job[T](lambda job: job.spawn(work)).wait_async()
 
 
 def _forked() -> None:
     """Resets the state in a forked child, which inherits no threads and must start its own."""
-    global _loop, _lock, _inherited
-    _loop, _lock, _inherited = None, threading.RLock(), _inherited or bool(_channels)
+    global _loop, _lock, _mailbox, _inherited
+    _loop, _lock, _mailbox, _inherited = None, threading.RLock(), _Mailbox(), _inherited or bool(_channels)
 
 
 if hasattr(os, "register_at_fork"):

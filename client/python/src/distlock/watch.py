@@ -74,7 +74,7 @@ async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
 async def _listen(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb.WatchResponse]:
     """Yields the responses of one Watch call until the server closes the stream."""
     core.own()
-    core.start_probe()
+    core.servers.start_probe()
     cluster = core.servers.cluster
     call = core.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=core.servers.headers(pb.WatchRequest))
     core.servers.track(call)

@@ -1,0 +1,166 @@
+"""The Multiplex stream, which batches operations and pushes losses and recalls.
+
+Calls are unary until a stream has answered an empty renewal, which only a leader does. So a follower,
+a full server, and a proxy that rejects or buffers streams all need no handling of their own:
+
+    unary calls -> one succeeds -> probe -> operations on the stream -> it ends or is retired -> unary calls
+
+Only the background thread uses these classes, except where a method says otherwise.
+"""
+
+import asyncio
+import contextlib
+import queue
+import threading
+from typing import Any, Callable, Dict, Iterator, Optional, Protocol, Tuple
+
+import grpc
+
+from .calls import Call, Cluster
+from .clock import now
+from .errors import CONNECTION_LOST, NO_RESPONSE, DistlockError, TransientError, from_failure, from_rpc_error
+from .proto import stream_pb2, v1_pb2 as pb
+
+MAX_OPERATION = 128 << 10  # bytes; the server would close the whole stream for one that is too large
+MAX_MESSAGE = 256 << 10  # bytes after which a batch is full
+MAX_BATCH = 4096  # operations
+MAX_SILENCE = 1.0  # seconds without a message, after which a timeout counts against the stream
+
+STREAM_REJECTED = "STREAM_REJECTED"  # the reason when a working server has ended a stream, as for an expired token
+
+# The field of Operation and Answer for each request type. Breaks and recalls stay unary, because
+# the end of a stream would leave their outcome unknown.
+FIELDS: Dict[type, str] = {
+    pb.AcquireRequest: "acquire",
+    pb.ReleaseRequest: "release",
+    pb.AbandonRequest: "abandon",
+    pb.CheckTokenRequest: "check_token",
+    pb.GrantRequest: "grant",
+    pb.KeepAliveRequest: "keep_alive",
+    pb.RevokeRequest: "revoke",
+    pb.SetMetadataRequest: "set_metadata",
+}
+
+Headers = Optional[Tuple[Tuple[str, str], ...]]
+
+
+class Listener(Protocol):
+    """The part of Renewer that receives the events of streams."""
+
+    def apply_loss(self, loss: pb.Loss) -> None: ...
+
+    def fetch_news(self, lease_id: int) -> None: ...
+
+    def refresh(self, lease_id: int) -> None: ...
+
+    def refresh_latest(self) -> None: ...
+
+
+class Stream:
+    """One Multiplex call. It has a thread that receives, and gRPC adds one that sends. Both end with the call."""
+
+    def __init__(self, channel: grpc.Channel, cluster: Cluster, headers: Headers, on_message: Callable[["Stream", Any], None]) -> None:
+        self.channel = channel
+        self.cluster = cluster
+        self.headers = headers
+        self.cluster_id = ""  # as the server has reported it
+        self.is_open = True  # it accepts operations
+        self._on_message = on_message
+        self._loop = asyncio.get_running_loop()
+        self._pending: Dict[int, Call] = {}
+        self._last_id = 0
+        self._heard = now()
+        self._outbox: "queue.SimpleQueue[bytes]" = queue.SimpleQueue()  # encoded operations, and then b""
+        multiplex: Any = channel.stream_stream("/distlock.v1.StreamService/Multiplex", response_deserializer=self._on_data)
+        self._rpc = multiplex(self._batches(), metadata=headers)
+        try:
+            threading.Thread(target=self._read, name="distlock stream", daemon=True).start()
+        except RuntimeError:
+            self.cancel()
+            raise
+
+    def send(self, call: Call, request: Any) -> bool:
+        """Queues an operation, unless it is too large."""
+        id = self._last_id = self._last_id + 1
+        message = stream_pb2.MultiplexRequest()
+        message.operations.add(id=id, **{FIELDS[call.kind]: request})
+        data = message.SerializeToString()
+        if len(data) > MAX_OPERATION:
+            return False
+        self._pending[id], call.id, call.abort = call, id, self._abort
+        self._outbox.put(data)
+        return True
+
+    def retire(self) -> None:
+        """Ends the stream once its pending operations are done."""
+        self.is_open = False
+        if not self._pending:
+            self.cancel()
+
+    def cancel(self, why: str = CONNECTION_LOST, reason: str = "") -> None:
+        """Ends the stream. Its pending operations may have been executed, whatever ended it."""
+        self.is_open = False
+        self._outbox.put(b"")
+        self._rpc.cancel()
+        pending, self._pending = self._pending, {}
+        for call in pending.values():
+            call.finish(None, TransientError(why, reason))
+
+    def _abort(self, call: Call) -> None:
+        del self._pending[call.id]
+        if call.kind is pb.AcquireRequest:
+            self._last_id += 1
+            cancel = stream_pb2.Operation(id=self._last_id, cancel=stream_pb2.CancelRequest(id=call.id))
+            self._outbox.put(stream_pb2.MultiplexRequest(operations=[cancel]).SerializeToString())
+        is_stuck = str(call.error) == NO_RESPONSE and now() - max(self._heard, call.sent) >= MAX_SILENCE
+        if is_stuck or not self.is_open:
+            self.retire()
+
+    def _receive(self, data: bytes) -> None:
+        message = stream_pb2.MultiplexResponse.FromString(data)
+        self._heard, self.cluster_id = now(), message.cluster_id or self.cluster_id
+        for answer in message.answers:
+            call = self._pending.pop(answer.id, None)
+            field = answer.WhichOneof("result")
+            if call and field == "failure":
+                self.is_open = self.is_open and answer.failure.reason != "NOT_LEADER"  # a follower forwards only unary calls
+                call.finish(None, from_failure(answer.failure))
+            elif call:
+                call.finish(getattr(answer, FIELDS[call.kind]))
+        self._on_message(self, message)
+        if not self.is_open:
+            self.retire()
+
+    # Other threads run the rest.
+
+    def _batches(self) -> Iterator[bytes]:
+        """Yields whatever is queued as one message. Concatenating messages merges their operations."""
+        while True:
+            batch = [self._outbox.get()]
+            size = len(batch[0])
+            while batch[-1] and size < MAX_MESSAGE and len(batch) < MAX_BATCH and not self._outbox.empty():
+                batch.append(self._outbox.get())
+                size += len(batch[-1])
+            if not batch[-1]:
+                return
+            yield b"".join(batch)
+
+    def _on_data(self, data: bytes) -> bytes:
+        """Takes a message from gRPC's polling thread, which is one thread switch earlier than _read could."""
+        self._post(self._receive, data)
+        return data
+
+    def _read(self) -> None:
+        error: DistlockError = TransientError(CONNECTION_LOST)
+        try:
+            for _ in self._rpc:
+                pass
+        except grpc.RpcError as e:
+            error = from_rpc_error(e)
+        except ValueError:  # the channel was closed
+            pass
+        self._post(self.cancel, str(error), "" if isinstance(error, TransientError) else STREAM_REJECTED)
+
+    def _post(self, function: Callable[..., None], *args: Any) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(function, *args)
