@@ -1,5 +1,5 @@
 """The conformance program for the threaded client (see client/conformance): python program.py
-ENDPOINT.
+[--unary] ENDPOINT.
 """
 
 import json
@@ -29,7 +29,7 @@ class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn)
+        self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv)
         self.locks: Dict[str, distlock.HeldLock] = {}
         self.leases: Dict[str, distlock.Lease] = {}
         self.lost: Dict[str, threading.Event] = {}

@@ -14,7 +14,7 @@ class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn)
+        self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv)
         self.locks: Dict[str, distlock.AsyncHeldLock] = {}
         self.leases: Dict[str, distlock.AsyncLease] = {}
         self.lost: Dict[str, asyncio.Event] = {}

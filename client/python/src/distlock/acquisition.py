@@ -47,8 +47,7 @@ class Acquisition(Generic[HoldT]):
     def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState], make: Callable[[Core, HoldState, pb.Hold], HoldT]) -> None:
         core.own()
         self._core = core
-        self._wanted = wanted._replace(request=pb.AcquireRequest())  # copied, because threads may share a LockRequest
-        self._wanted.request.CopyFrom(wanted.request)
+        self._wanted = wanted
         self._lease = lease
         self._make = make
         self._closes = wanted.request.HasField("hold_at_least")  # whether a grant closes the locks
@@ -62,7 +61,8 @@ class Acquisition(Generic[HoldT]):
         """Acquires the locks for a job, however long it takes."""
         if job.cancelled:
             return
-        self._core.own()
+        if self._core.closed:
+            raise ClosedError("the client is closed")
         attempts = Attempts(self._core, self._wanted, self._lease)
         is_short = min(attempts.ttl, attempts.deadline - attempts.sent) < MIN_FAST_PATH_LIMIT
         is_ended = self._lease and self._lease.settle(attempts.sent)
@@ -200,7 +200,7 @@ class Acquisition(Generic[HoldT]):
             lease = LeaseState(core.renewer, attempts.cluster, grant.lease_id, attempts.ttl, attempts.sent, attempts.request.request_id, doubtful)
             core.renewer.keep_alive(lease)
         on_lost, on_recall = self._wanted.on_lost, self._wanted.on_recall
-        hold = HoldState(lease, self._wanted.request, grant)
+        hold = HoldState(lease, attempts.request, grant)
         held = self._make(core, hold, grant)
         if on_lost:
             hold.on_lost = lambda: on_lost(held)

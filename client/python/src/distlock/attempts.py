@@ -11,7 +11,7 @@ from .errors import DeniedError, DistlockError, InvalidError, TransientError, Un
 from .holds import Wanted
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT, rng
+from .servers import FOREVER, MAX_ATTEMPT
 
 DEFAULT_TTL = 30.0
 
@@ -20,12 +20,14 @@ class Attempts:
     """One acquire request, which is sent in numbered attempts until the server responds."""
 
     def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState]) -> None:
-        self.request = wanted.request
+        self.request = pb.AcquireRequest()
+        self.request.CopyFrom(wanted.request)  # threads may share a LockRequest
         self.ttl = DEFAULT_TTL if wanted.ttl is None else wanted.ttl
         self.sent = now()  # when the last attempt was sent
         self.cluster = core.servers.cluster  # the cluster that it was sent to
         self._servers = core.servers
         self._cleanup = core.cleanup
+        self._ids = core.request_ids
         self._wait = wanted.wait
         self.lease = lease
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
@@ -38,7 +40,8 @@ class Attempts:
             raise validate.invalid("replace", "cannot be combined with an explicit lease or with wait=0")
         if lease is None:
             self.request.owner = self.request.owner or core.owner
-            self.request.ttl.FromMicroseconds(int(self.ttl * 1e6))
+            ttl = self.request.ttl
+            ttl.seconds, ttl.nanos = divmod(int(self.ttl * 1e6) * 1000, 10**9)
         self.assign_id()
 
     def assign_id(self) -> None:
@@ -51,7 +54,7 @@ class Attempts:
         self.lease_deadline, self.lease_losses = (lease.deadline, lease.losses) if lease else (FOREVER, 0)
         self._lease_pushes = lease.pushes if lease else 0
         if lease is None:
-            self.request.request_id = rng.randrange(1, 1 << 63)
+            self.request.request_id = self._ids.take()
             return
         lease.open.discard(self.request.request_id)
         self.request.lease_id = lease.id
@@ -60,7 +63,7 @@ class Attempts:
     def is_doubtful(self, grant: pb.Hold) -> bool:
         """Reports whether a grant may have ended, or may end too soon to be used without a renewal."""
         lease, at = self.lease, now()
-        if 0 < seconds(grant.hold_at_most) < 16 * (at - self.started):
+        if grant.HasField("hold_at_most") and 0 < seconds(grant.hold_at_most) < 16 * (at - self.started):
             return True  # the limit counts from the request until a renewal reports it
         if lease is None:  # after a retry or a wait, only a renewal establishes when the server's TTL started
             return self.request.attempt > 1 or at - self.sent > self.ttl / 4

@@ -24,7 +24,8 @@ from .holds import Hold as Hold, Replace as Replace  # released programs and pic
 from .leases import HoldState, LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue, Recall as Recall
 from .proto import v1_pb2 as pb
 from .renewer import Renewer
-from .servers import TLS, Cluster, Servers, rng
+from .requestids import RequestIDs
+from .servers import TLS, Cluster, Servers
 from .thread import loop, prepare_grpc, spawn, started
 
 CLOSE_TIMEOUT = 2.0  # seconds that close waits for running work and for a server
@@ -67,6 +68,7 @@ class Core:
         self.servers = Servers(endpoints, tls, token_file, unary)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
         self.timeout = validate.seconds("timeout", timeout, positive=True)
+        self.request_ids = RequestIDs()
         self.cleanup = Cleanup(self.servers)
         self.renewer = Renewer(self.servers, self.cleanup, self.owner, on_warning)
         self.servers.replaced = self._on_cluster_change
@@ -152,7 +154,7 @@ class Core:
     async def grant(self, ttl: float, owner: str, metadata: Dict[str, str]) -> LeaseState:
         """Creates a lease that can hold many locks, and starts renewing it."""
         ttl = validate.seconds("ttl", ttl, positive=True)
-        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=rng.randrange(1, 1 << 63))
+        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=self.request_ids.take())
         request.ttl.FromMicroseconds(int(ttl * 1e6))
         sent = now()
         while True:

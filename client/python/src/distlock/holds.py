@@ -35,12 +35,13 @@ class Hold:
 
     def __init__(self, state: HoldState, grant: pb.Hold) -> None:
         self._state = state
-        self._floors = {lock.name: lock.floor for lock in grant.locks}
-        self._slots = {lock.name: lock.slots for lock in grant.locks}
+        self._locks = {lock.name: (lock.floor, list(lock.slots) if state.request.limit else []) for lock in grant.locks}  # floors and slots
         self.names: List[str] = list(state.names)
         self.token: int = grant.token
         self.lease_id: int = grant.lease_id
-        self.at_most: Optional[float] = seconds(grant.hold_at_most) or None  # the maximum hold time, which the policy may have set
+        self.at_most: Optional[float] = None  # the maximum hold time, which the policy may have set
+        if grant.HasField("hold_at_most"):
+            self.at_most = seconds(grant.hold_at_most) or None
 
     @property
     def name(self) -> str:
@@ -50,7 +51,7 @@ class Hold:
     @property
     def floor(self) -> int:
         """The lowest token among the lock's holders. Guards use it for shared locks."""
-        return self._floors[self.name]
+        return self._locks[self.name][0]
 
     @property
     def slots(self) -> List[int]:
@@ -61,18 +62,18 @@ class Hold:
 
     def slots_for(self, name: str) -> List[int]:
         """Returns the slots on one of the locks."""
-        if name not in self._slots:
+        if name not in self._locks:
             raise InvalidError(f"the lock is not on {name!r}")
-        return list(self._slots[name])
+        return list(self._locks[name][1])
 
     def pass_for(self, name: str) -> Tuple[int, int]:
         """Returns the token and floor to present to the resource name. Raises the same errors as
         check.
         """
         self.check()
-        if name not in self._floors:
+        if name not in self._locks:
             raise InvalidError(f"the lock is not on {name!r}")
-        return self.token, self._floors[name]
+        return self.token, self._locks[name][0]
 
     def headers(self, name: str) -> Dict[str, str]:
         """Returns the pass as HTTP headers, for httpfence or RequestPass. Raises the same errors as

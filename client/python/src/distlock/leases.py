@@ -8,7 +8,7 @@ outcome to a list, and only the first entry counts.
 import asyncio
 import heapq
 import os
-from typing import Any, Callable, Dict, Iterator, List, NamedTuple, Optional, Protocol, Set, Tuple
+from typing import Any, Callable, Dict, Iterator, List, Mapping, NamedTuple, Optional, Protocol, Set, Tuple
 
 from .clock import now
 from .errors import ClosedError, DistlockError, LostError, cause_name
@@ -109,7 +109,7 @@ class LeaseState:
             self._outcomes.append(self.unreachable(f"lease {self.id}"))
         if not self._outcomes and error:
             self._outcomes.append(error)
-        return self.ended
+        return self._outcomes[0] if self._outcomes else None
 
     def check(self) -> None:
         """Raises the error that ended the lease, if it has ended. Any thread may call it."""
@@ -204,7 +204,7 @@ class HoldState:
         self._recall_deadline = FOREVER
 
         # Metadata.
-        self.metadata = dict(request.metadata)  # as last acknowledged by the server
+        self.metadata: Mapping[str, str] = request.metadata  # as last acknowledged by the server
         self.revision = 0
         self.metadata_lock: Optional[asyncio.Lock] = None  # serializes updates
 
@@ -270,6 +270,8 @@ class HoldState:
             return self._outcomes[0]
         lease_error = self.lease.settle(at)
         expired = at >= self.deadline and (revealing or not self.hidden)
+        if not (expired or lease_error or error):
+            return self._outcomes[0] if self._outcomes else None
         if expired or is_unreachable(lease_error):
             error = self._deadline_error()
         elif isinstance(lease_error, LostError):

@@ -51,6 +51,8 @@ NEWER: Dict[str, Need] = {
     "WhoAmIRequest": Need(),  # UNIMPLEMENTED
 }
 
+_NO_NEED = Need()
+
 
 def required_level(request: Any) -> Need:
     """Returns the level that a request needs."""
@@ -65,4 +67,4 @@ def required_level(request: Any) -> Need:
         key = "ListRequest.owner" if request.owner else "ListRequest.principal" if request.principal else ""
     elif isinstance(request, (pb.SetMetadataRequest, pb.RecallRequest)):
         key = type(request).__name__
-    return NEWER[key] if key else Need()
+    return NEWER[key] if key else _NO_NEED

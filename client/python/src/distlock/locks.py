@@ -75,7 +75,7 @@ class LockSource(Generic[RequestT]):
         limit, permits, lock_delay = validate.count("limit", limit), validate.count("permits", permits), validate.seconds("lock_delay", lock_delay)
         for text in (*names, actor, owner, *(() if value is None else (value,))):
             validate.string("names, actor, owner and value", text)
-        request = pb.AcquireRequest(names=names, limit=limit, permits=permits, actor=actor, owner=owner, metadata=metadata or {}, hold_limits=True)
+        request = pb.AcquireRequest(names=names, limit=limit, permits=permits, actor=actor, owner=owner, metadata=metadata or None, hold_limits=True)
         request.mode = pb.MODE_SHARED if shared or limit else pb.MODE_EXCLUSIVE
         if value is not None:
             request.metadata[VALUE] = value

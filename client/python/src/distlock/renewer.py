@@ -41,6 +41,8 @@ class Renewer:
         self._on_warning = on_warning
         self._by_id: Dict[int, LeaseState] = {}  # a restarted in-memory server reuses IDs, and the latest lease wins
         self._early: Dict[int, None] = {}  # oldest first; see refresh
+        self._new: Set[LeaseState] = set()  # leases that share _new_timer
+        self._new_timer: Optional[asyncio.TimerHandle] = None
         self.leases: Set[LeaseState] = set()
         self.tasks: Set["asyncio.Task[Any]"] = set()
         self.closed = False  # the client is closed
@@ -50,7 +52,12 @@ class Renewer:
         self.leases.add(lease)
         self._by_id[lease.id] = lease
         self._servers.start_probe(lease.ttl)
-        self._wake_at(lease, lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL))
+        due = lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL)
+        if due - now() > MAX_SLEEP:  # most leases end before they need a timer of their own
+            self._new_timer = self._new_timer or asyncio.get_running_loop().call_later(MAX_SLEEP, self._tick_new)
+            self._new.add(lease)
+        else:
+            self._wake_at(lease, due)
         if lease.id in self._early:
             del self._early[lease.id]
             self.refresh(lease.id)
@@ -122,7 +129,8 @@ class Renewer:
         if error:
             raise error
         hold.hidden = False
-        self.review(hold)
+        if hold.deadline < FOREVER or hold.recall or hold.limit:
+            self.review(hold)
         if hold.cap < lease.deadline:
             lease.lagging = True
             hasten_retry(lease)
@@ -138,6 +146,11 @@ class Renewer:
             lease.timer.cancel()
         lease.wakes_at = at
         lease.timer = asyncio.get_running_loop().call_later(min(at - now(), MAX_SLEEP), self.tick, lease)
+
+    def _tick_new(self) -> None:
+        leases, self._new, self._new_timer = self._new, set(), None
+        for lease in leases:
+            self._wake_at(lease, now())
 
     def tick(self, lease: LeaseState) -> None:
         """Does whatever is due for a lease, and sets its timer."""
@@ -256,6 +269,7 @@ class Renewer:
         if lease not in self.leases:
             return
         self.leases.remove(lease)
+        self._new.discard(lease)
         if self._by_id.get(lease.id) is lease:
             del self._by_id[lease.id]
         if lease.timer:
@@ -268,8 +282,7 @@ class Renewer:
             hold.settle(now())
             self._remove(hold)
         # A recall or a maximum hold time also shortens an implicit lease. The server ends such a hold itself.
-        in_use = not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)
-        if is_unreachable(error) and in_use:
+        if is_unreachable(error) and (not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)):
             self._spawn(self._revoke_later(lease))
 
     def end_hold(self, hold: HoldState, error: DistlockError) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import random
 import re
 import ssl
 import stat
@@ -48,9 +47,6 @@ SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the c
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 SILENCE_WARNING = 3.0  # seconds without any response, after which a wait for a lock logs a warning
 MIN_STREAM_PAUSE, MAX_STREAM_PAUSE = 1.0, 30.0  # seconds between streams that fail their probes
-
-# Not the global generator: a program that seeds it would reuse other clients' request IDs.
-rng = random.SystemRandom()
 
 # The gRPC method and response type for each request type.
 _CALLS: Dict[type, Tuple[str, Any]] = {
@@ -473,7 +469,7 @@ class Servers:
         cluster is the cluster that issued the request's lease IDs and tokens, which are never sent
         to another one. Set learned after calling _ensure_level.
         """
-        if cluster not in (None, self.cluster) and is_cluster_specific(request):
+        if cluster and cluster is not self.cluster and is_cluster_specific(request):
             raise LeaseGoneError("a different cluster responded; retry if this lease or lock belongs to the new cluster", "OTHER_CLUSTER")
         self._check(required_level(request), learned)
         try:
@@ -512,7 +508,8 @@ class Servers:
         stream = self._stream
         if not stream or not stream.is_open:
             return None
-        if stream.cluster is not self.cluster or stream is not self._headers_checked and stream.headers != self.headers(pb.AcquireRequest):
+        has_old_token = stream is not self._headers_checked and stream.headers != self.headers(pb.AcquireRequest)
+        if has_old_token or stream.cluster is not self.cluster:
             stream.retire()
             return None
         if self._token_file and not self._headers_checked:  # one read of the file serves a whole batch

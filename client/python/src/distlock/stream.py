@@ -83,7 +83,9 @@ class Stream:
         """Queues an operation, unless it is too large."""
         id = self._last_id = self._last_id + 1
         message = stream_pb2.MultiplexRequest()
-        message.operations.add(id=id, **{FIELDS[call.kind]: request})
+        operation = message.operations.add()
+        operation.id = id
+        getattr(operation, FIELDS[call.kind]).CopyFrom(request)
         data = message.SerializeToString()
         if len(data) > MAX_OPERATION:
             return False

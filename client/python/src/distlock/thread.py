@@ -18,6 +18,8 @@ from .errors import ClosedError, DistlockError
 
 T = TypeVar("T")
 
+WAKEUP_TIMEOUT = 0.05  # seconds; see _Mailbox.post_and_wait
+
 _lock = threading.RLock()  # reentrant, because a signal handler may use a client during loop()
 _loop: Optional[asyncio.AbstractEventLoop] = None
 _channels: "weakref.WeakSet[grpc.Channel]" = weakref.WeakSet()  # open connections
@@ -89,14 +91,29 @@ class _Mailbox:
     def __init__(self) -> None:
         self._posted: Deque[Callable[[], object]] = collections.deque()
         self._batch = 0  # the number of batches that have started
-        self._woken_for = -1
+        self._woken_for = self._waking_for = -1  # the batch after which a wakeup is certain, or likely, to follow
         self._finished: Dict[asyncio.AbstractEventLoop, List["asyncio.Future[None]"]] = {}
 
     def post(self, function: Callable[[], object]) -> None:
         """Calls a function in the background thread. A signal at any point causes at most a redundant wakeup."""
         self._posted.append(function)
+        self._wake()
+
+    def post_and_wait(self, function: Callable[[], object], done: "threading.Lock") -> None:
+        """Is post for a thread that then blocks on done. It relies briefly on a wakeup that another thread has only begun."""
+        self._posted.append(function)
+        if self._waking_for != self._batch:
+            self._wake()
+        elif done.acquire(timeout=WAKEUP_TIMEOUT):
+            return
+        elif self._posted:  # a signal handler may have interrupted that thread
+            self._wake()
+        done.acquire()
+
+    def _wake(self) -> None:
         batch = self._batch
         if self._woken_for != batch:
+            self._waking_for = batch
             loop().call_soon_threadsafe(self._run_batch)
             self._woken_for = batch
 
@@ -140,7 +157,7 @@ class Job(Generic[T]):
     _value: T
     _error: Optional[BaseException] = None
     _task: Optional["asyncio.Task[T]"] = None
-    _done: Optional[threading.Lock] = None  # for a thread
+    _done: "Optional[threading.Lock]" = None  # for a thread
     _future: "asyncio.Future[None]"  # for a task
     cancelled = False
     on_cancel: Optional[Callable[[], object]] = None  # makes a job without a task call finish or spawn now
@@ -160,8 +177,7 @@ class Job(Generic[T]):
         done = self._done = threading.Lock()
         done.acquire()
         try:
-            _mailbox.post(self._start)
-            done.acquire()
+            _mailbox.post_and_wait(self._start, done)
         except BaseException:  # raised by a signal handler, as for Ctrl-C
             _mailbox.post(self._cancel)
             raise
@@ -230,12 +246,14 @@ def run(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine in the background thread and waits for its result."""
     if sys.is_finalizing():
         work.close()  # it will never start
-    return Job[T](lambda job: job.spawn(work)).wait()
+    job: Job[T] = Job(lambda job: job.spawn(work))
+    return job.wait()
 
 
 async def run_async(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine in the background thread and awaits its result."""
-    return await Job[T](lambda job: job.spawn(work)).wait_async()
+    job: Job[T] = Job(lambda job: job.spawn(work))
+    return await job.wait_async()
 
 
 def _forked() -> None:

@@ -7,12 +7,14 @@ from typing import Any, List
 from .errors import InvalidError
 from .proto import v1_pb2 as pb
 
+# The checks name built-in types first, because those are much faster than the abstract ones.
+
 YEAR = 365 * 86400  # seconds; gRPC cannot wait for centuries
 
 
 def seconds(field: str, value: Any, positive: bool = False, otherwise: str = "") -> float:
     """Validates a duration in seconds, of at most one year."""
-    if not isinstance(value, numbers.Real) or not 0 <= value <= YEAR or positive and value == 0:  # type: ignore[operator]
+    if not isinstance(value, (float, int, numbers.Real)) or not 0 <= value <= YEAR or positive and value == 0:  # type: ignore[operator]
         raise invalid(field, f"must be a number of seconds {'above' if positive else 'of at least'} 0 and at most {YEAR}{otherwise}; got {value!r}")
     return float(value)
 
@@ -38,7 +40,7 @@ def instant(field: str, value: Any, now: datetime) -> datetime:
 
 def count(field: str, value: Any, least: int = 0, most: int = (1 << 32) - 1) -> int:
     """Validates an integer."""
-    if not isinstance(value, numbers.Integral) or not least <= value <= most:  # type: ignore[operator]
+    if not isinstance(value, (int, numbers.Integral)) or not least <= value <= most:  # type: ignore[operator]
         raise invalid(field, f"must be a whole number from {least} to {most}; got {value!r}")
     return int(value)
 

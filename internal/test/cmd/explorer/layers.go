@@ -25,6 +25,11 @@ func delayedResponses(language, build, flags string) layer {
 	return l
 }
 
+// pythonProgram returns the flag that selects one of the Python client's programs.
+func pythonProgram(command string) string {
+	return "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/" + command + "'"
+}
+
 // buildJava compiles the Java client with its program, and sets $classes to their class path.
 const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
 	"dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath && " +
@@ -51,8 +56,10 @@ var layers = append([]layer{
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
 	test("believe five", 12, time.Minute, "internal/test/suite/faults", "TestFiveMembers"),
 	test("holders", 10, time.Minute, "internal/test/suite/faults", "TestHoldersKeepTheirLocks"),
-	delayedResponses("python", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program.py'"),
-	delayedResponses("asyncio", "", "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/program_async.py'"),
+	delayedResponses("python", "", pythonProgram("program.py")),
+	delayedResponses("python unary", "", pythonProgram("program.py --unary")),
+	delayedResponses("asyncio", "", pythonProgram("program_async.py")),
+	delayedResponses("asyncio unary", "", pythonProgram("program_async.py --unary")),
 	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
 		"-http -program 'node ../typescript/build/program.mjs'"),
 	delayedResponses("java", buildJava,
