@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds the wheel, and tests it in a virtual environment with the gRPC and protobuf releases that were
 # current when that was created. It also tests the same code with Debian's packages: in part or, with
-# FULL=1, including the conformance suite.
+# FULL=1, including the conformance suite. FULL=1 also runs that suite without the stream.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools} binary=${2:?the distlock binary to test with}
@@ -44,6 +44,9 @@ pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
 	suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"
 	suite asyncio fork "$tools/current/bin/python" "$PWD/tests/program_async.py"
+	test -n "${FULL:-}" || exit 0
+	suite threads-unary cancel "$tools/current/bin/python" "$PWD/tests/program.py" --unary
+	suite asyncio-unary fork "$tools/current/bin/python" "$PWD/tests/program_async.py" --unary
 ) &
 current=$!
 "$tools/current/bin/python" -m pytest -q -s -p no:cacheprovider tests

@@ -1,6 +1,7 @@
 """Tests for the installed package."""
 
 import ast
+import graphlib
 import importlib
 import inspect
 import os
@@ -62,6 +63,15 @@ def test_private_fields_stay_private() -> None:
             uses = [node for node in ast.walk(definition) if isinstance(node, ast.Attribute) and re.match("_[a-z]", node.attr) and node.attr not in allowed]
             found += [f"{file.name}:{node.lineno}: {ast.unparse(node)}" for node in uses if ast.unparse(node.value) not in ("self", "cls", "super()")]
     assert not found
+
+
+def test_modules_have_no_import_cycle() -> None:
+    """Imports for type checking count too."""
+    imports = {}
+    for file in HERE.glob("src/distlock/*.py"):
+        nodes = [node for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, ast.ImportFrom) and node.level]
+        imports[file.stem] = {node.module or alias.name for node in nodes for alias in node.names}
+    graphlib.TopologicalSorter(imports).prepare()
 
 
 def test_each_error_survives_pickling() -> None:

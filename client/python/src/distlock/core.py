@@ -118,7 +118,11 @@ class Core:
     async def call(self, request: Any, timeout: Optional[float] = None, once: bool = False, cluster: Optional[Cluster] = None) -> Any:
         """Makes a call that does not block on the server."""
         self.own()
-        return await self.servers.call(lambda: request, now() + (self.timeout if timeout is None else timeout), once=once, cluster=cluster)
+        self.servers.unrepeatable += once
+        try:
+            return await self.servers.call(lambda: request, now() + (self.timeout if timeout is None else timeout), once=once, cluster=cluster)
+        finally:
+            self.servers.unrepeatable -= once
 
     async def get(self, name: str) -> pb.Lock:
         """Returns a lock with its holders and waiters."""

@@ -179,7 +179,7 @@ _BY_CODE: Dict[grpc.StatusCode, Type[DistlockError]] = {
     grpc.StatusCode.OUT_OF_RANGE: OutOfRangeError,
 }
 
-_CODES = {code.value[0]: code for code in grpc.StatusCode}
+_CODES = {code.value[0]: code for code in grpc.StatusCode if code is not grpc.StatusCode.OK}
 
 NO_RESPONSE = "no response"  # within the timeout of one attempt
 CONNECTION_LOST = "the connection was lost"

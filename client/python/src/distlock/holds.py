@@ -35,7 +35,7 @@ class Hold:
 
     def __init__(self, state: HoldState, grant: pb.Hold) -> None:
         self._state = state
-        self._locks = {lock.name: (lock.floor, list(lock.slots) if state.request.limit else []) for lock in grant.locks}  # floors and slots
+        self._locks = {lock.name: (lock.floor, lock.slots[:]) for lock in grant.locks}  # floors and slots
         self.names: List[str] = list(state.names)
         self.token: int = grant.token
         self.lease_id: int = grant.lease_id

@@ -282,7 +282,8 @@ class Renewer:
             hold.settle(now())
             self._remove(hold)
         # A recall or a maximum hold time also shortens an implicit lease. The server ends such a hold itself.
-        if is_unreachable(error) and (not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)):
+        in_use = not lease.request_id or any(is_unreachable(hold.ended) and not hold.hidden for hold in holds)
+        if is_unreachable(error) and in_use:
             self._spawn(self._revoke_later(lease))
 
     def end_hold(self, hold: HoldState, error: DistlockError) -> None:

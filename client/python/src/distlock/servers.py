@@ -46,7 +46,8 @@ SEEK_PAUSE = 1.0  # seconds after a failed attempt to reach the leader, during w
 SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the client has switched away from it
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 SILENCE_WARNING = 3.0  # seconds without any response, after which a wait for a lock logs a warning
-MIN_STREAM_PAUSE, MAX_STREAM_PAUSE = 1.0, 30.0  # seconds between streams that fail their probes
+MIN_STREAM_PAUSE, MAX_STREAM_PAUSE = 1.0, 30.0  # seconds between streams; the pause grows while their probes fail
+MAX_STREAM_SILENCE = 1.0  # seconds without a response that is due, after which calls avoid the stream
 
 # The gRPC method and response type for each request type.
 _CALLS: Dict[type, Tuple[str, Any]] = {
@@ -185,17 +186,17 @@ class Servers:
         self._shut_down = False
         self._tasks: Set["asyncio.Task[Any]"] = set()
         self._probing = False
-        self._unrepeatable = 0  # pending calls that a switch of endpoints would fail
         self._unary = unary
         self._stream: Optional[Stream] = None  # on the current channel, once it has passed its probe
         self._headers_checked: Optional[Stream] = None  # the stream whose token was current in this iteration of the loop
-        self._opening: Optional["asyncio.Task[None]"] = None  # opens the next stream, and pauses if that fails
+        self._opening: Optional["asyncio.Task[None]"] = None  # opens the next stream, and then pauses
         self._stream_pause = MIN_STREAM_PAUSE
         self.listener: Optional[Listener] = None
         self.fast_path = FastPath()
         self.cluster = Cluster()  # the cluster that responded last
         self.replaced: Callable[[], None] = lambda: None  # called when a different cluster responds
         self.waiting = 0  # pending calls and watches
+        self.unrepeatable = 0  # pending calls that a switch of endpoints would fail
         self.shortest_ttl = FOREVER  # among the leases to renew
         self._credentials = tls.credentials() if tls else None  # as last loaded; invalid files fail here
         if token_file:
@@ -383,10 +384,12 @@ class Servers:
         if not await self._is_reachable(leader, verify):
             await asyncio.sleep(jitter(SEEK_PAUSE))
             return
-        while verify and self._unrepeatable:
+        while verify and self.unrepeatable:
             await asyncio.sleep(0.01)
         if leader != self._endpoints[self._current]:
             self.switch_endpoint(self._channel, leader, keep=self._responded_recently())
+            if verify and self.listener:
+                self.listener.refresh_latest()  # the first renewal opens the stream
 
     async def _is_reachable(self, endpoint: str, verify: bool) -> bool:
         """Reports whether an endpoint responds, and if so keeps the connection as a spare."""
@@ -474,7 +477,7 @@ class Servers:
         self._check(required_level(request), learned)
         try:
             call = Call(type(request), self._channel, self.cluster, timeout)
-            stream = self._usable_stream() if call.kind in FIELDS else None
+            stream = self._usable_stream(call.sent) if call.kind in FIELDS else None
             if not stream or not stream.send(call, request):
                 self._send_unary(call, request)
             return call
@@ -503,13 +506,14 @@ class Servers:
         if call.channel is self._channel:
             self._move_to_stream(leases_in(response))
 
-    def _usable_stream(self) -> Optional[Stream]:
-        """Returns the stream, unless it has ended or was opened with another token or for another cluster."""
+    def _usable_stream(self, at: float) -> Optional[Stream]:
+        """Returns the stream, unless it has ended, is stuck, or was opened with another token or for another cluster."""
         stream = self._stream
         if not stream or not stream.is_open:
             return None
         has_old_token = stream is not self._headers_checked and stream.headers != self.headers(pb.AcquireRequest)
-        if has_old_token or stream.cluster is not self.cluster:
+        is_stuck = at - stream.silent_since > min(MAX_STREAM_SILENCE, self.shortest_ttl / 8)  # a unary call may take another route
+        if has_old_token or is_stuck or stream.cluster is not self.cluster:
             stream.retire()
             return None
         if self._token_file and not self._headers_checked:  # one read of the file serves a whole batch
@@ -542,8 +546,8 @@ class Servers:
             self.observe_cluster(stream.cluster, stream.cluster_id)
             self._stream, self._stream_pause = stream, MIN_STREAM_PAUSE
             listener.refresh_latest()
-            return
-        stream.cancel()
+        else:
+            stream.cancel()
         if isinstance(probe.error, TransientError) and probe.error.leader:
             self._follow(probe.error.leader, verify=True)
         await asyncio.sleep(jitter(self._stream_pause))
@@ -571,14 +575,11 @@ class Servers:
             raise
 
     async def _await_response(self, sent: Call) -> Any:
-        unrepeatable = sent.kind in (pb.ForceReleaseRequest, pb.RecallRequest)
         self.waiting += 1
-        self._unrepeatable += unrepeatable
         try:
             await sent.wait()
         finally:
             self.waiting -= 1
-            self._unrepeatable -= unrepeatable
         error = sent.error
         if not error:
             return sent.response

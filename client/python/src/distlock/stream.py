@@ -16,15 +16,13 @@ from typing import Any, Callable, Dict, Iterator, Optional, Protocol, Tuple
 
 import grpc
 
-from .calls import Call, Cluster
-from .clock import now
-from .errors import CONNECTION_LOST, NO_RESPONSE, DistlockError, TransientError, from_failure, from_rpc_error
+from .calls import FOREVER, Call, Cluster
+from .errors import CONNECTION_LOST, DistlockError, TransientError, from_failure, from_rpc_error
 from .proto import stream_pb2, v1_pb2 as pb
 
 MAX_OPERATION = 128 << 10  # bytes; the server would close the whole stream for one that is too large
 MAX_MESSAGE = 256 << 10  # bytes after which a batch is full
 MAX_BATCH = 4096  # operations
-MAX_SILENCE = 1.0  # seconds without a message, after which a timeout counts against the stream
 
 STREAM_REJECTED = "STREAM_REJECTED"  # the reason when a working server has ended a stream, as for an expired token
 
@@ -69,7 +67,7 @@ class Stream:
         self._loop = asyncio.get_running_loop()
         self._pending: Dict[int, Call] = {}
         self._last_id = 0
-        self._heard = now()
+        self.silent_since = FOREVER  # when the first operation that cannot wait was sent after the last message
         self._outbox: "queue.SimpleQueue[bytes]" = queue.SimpleQueue()  # encoded operations, and then b""
         multiplex: Any = channel.stream_stream("/distlock.v1.StreamService/Multiplex", response_deserializer=self._on_data)
         self._rpc = multiplex(self._batches(), metadata=headers)
@@ -90,6 +88,8 @@ class Stream:
         if len(data) > MAX_OPERATION:
             return False
         self._pending[id], call.id, call.abort = call, id, self._abort
+        if call.kind is not pb.AcquireRequest and call.sent < self.silent_since:
+            self.silent_since = call.sent
         self._outbox.put(data)
         return True
 
@@ -109,26 +109,28 @@ class Stream:
             call.finish(None, TransientError(why, reason))
 
     def _abort(self, call: Call) -> None:
-        del self._pending[call.id]
+        self._pending.pop(call.id, None)
         if call.kind is pb.AcquireRequest:
             self._last_id += 1
             cancel = stream_pb2.Operation(id=self._last_id, cancel=stream_pb2.CancelRequest(id=call.id))
             self._outbox.put(stream_pb2.MultiplexRequest(operations=[cancel]).SerializeToString())
-        is_stuck = str(call.error) == NO_RESPONSE and now() - max(self._heard, call.sent) >= MAX_SILENCE
-        if is_stuck or not self.is_open:
+        if not self.is_open:
             self.retire()
 
     def _receive(self, data: bytes) -> None:
         message = stream_pb2.MultiplexResponse.FromString(data)
-        self._heard, self.cluster_id = now(), message.cluster_id or self.cluster_id
+        self.silent_since, self.cluster_id = FOREVER, message.cluster_id or self.cluster_id
         for answer in message.answers:
             call = self._pending.pop(answer.id, None)
-            field = answer.WhichOneof("result")
-            if call and field == "failure":
-                self.is_open = self.is_open and answer.failure.reason != "NOT_LEADER"  # a follower forwards only unary calls
-                call.finish(None, from_failure(answer.failure))
-            elif call:
-                call.finish(getattr(answer, FIELDS[call.kind]))
+            if not call:
+                continue
+            field: Any = FIELDS[call.kind]
+            if answer.HasField(field):
+                call.finish(getattr(answer, field))
+                continue
+            if answer.failure.reason == "NOT_LEADER":  # a follower forwards only unary calls
+                self.is_open = False
+            call.finish(None, from_failure(answer.failure))
         self._on_message(self, message)
         if not self.is_open:
             self.retire()
