@@ -189,6 +189,8 @@ func (c testCase) condition(text string) (bool, error) {
 		return c.virtual, nil
 	case "stream":
 		return c.transport == "stream", nil
+	case "probes": // the client may send renewals to test a new stream and to move its leases there
+		return *program != "" && !*overHTTP, nil
 	case "cancel", "endpoints", "fork", "jump":
 		return supports(text), nil
 	}
