@@ -124,7 +124,7 @@ def test_break_and_recall_are_pushed(first: bool, explicit: bool, distlock_serve
         if not first:
             open_stream(client)
         source: Any = client.lease(HOUR) if explicit else client
-        lock = source.lock("pushed", ttl=None if explicit else HOUR, on_lost=events.put, on_recall=events.put).acquire()
+        source.lock("pushed", ttl=None if explicit else HOUR, on_lost=events.put, on_recall=events.put).acquire()
         other.recall("pushed", within=600, why="deploy")
         assert events.get(timeout=PATIENCE).recall == distlock.Recall("other", "deploy", 0)
         other.force_release("pushed", reason="stuck")

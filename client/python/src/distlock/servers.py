@@ -432,7 +432,8 @@ class Servers:
 
     def failed(self, channel: Optional[grpc.Channel], error: DistlockError) -> None:
         """Switches to the next endpoint, if there is one, after a server failed a request."""
-        stays = error.reason in ("OTHER_CLUSTER", STREAM_REJECTED) or error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
+        level_may_rise = error.reason == "LEVEL_TOO_LOW" and not (isinstance(error, TransientError) and error.permanent)
+        stays = level_may_rise or error.reason in ("OTHER_CLUSTER", STREAM_REJECTED)
         if stays or channel is None or channel is not self._channel:
             return
         if is_failed_dial(error):
@@ -440,8 +441,8 @@ class Servers:
         if len(self._endpoints) > 1:
             slow = str(error) == NO_RESPONSE and self._responded_recently()
             self.switch_endpoint(channel, keep=slow or error.reason != "")
-        elif is_failed_dial(error) and not self.waiting and not self.fast_path.is_busy:  # pending calls must see this error, which proves that they were not sent
-            self.close()  # gRPC would keep dialing in the background
+        elif is_failed_dial(error) and not self.waiting and not self.fast_path.is_busy:
+            self.close()  # gRPC would keep dialing; but pending calls must see this error, which proves that they were not sent
 
     def close(self) -> None:
         """Closes the connection and cancels all calls on it."""
