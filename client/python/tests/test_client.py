@@ -721,10 +721,11 @@ def test_deposed_leader_campaigns_again_after_an_exception(distlock_server: str)
     """For example, a guard may have rejected the leader's stale write."""
     turns: List[int] = []
 
-    def lead(lock: distlock.HeldLock) -> int:
+    def lead(lock: distlock.Hold) -> int:
         turns.append(lock.token)
         if len(turns) == 1:
-            run(lock._core.force_release("deposed", 0, "ops"))
+            with distlock.Client(distlock_server) as operator:
+                operator.force_release("deposed", by="ops")
             while not lock.lost:
                 time.sleep(0.01)
             raise distlock.StaleError("a newer holder has written")
