@@ -705,6 +705,8 @@ def test_recalled_asyncio_leader_is_canceled_once(distlock_server: str) -> None:
                     await client.recall("cleaning", within=60, why="first")
                     await asyncio.sleep(60)
                 finally:
+                    while not recalls:  # on_recall runs in another thread, and reads the latest recall
+                        await asyncio.sleep(0.01)
                     await client.recall("cleaning", within=60, why="second")
                     while len(recalls) < 2:
                         await asyncio.sleep(0.01)

@@ -63,7 +63,7 @@ class Proxy(grpc.GenericRpcHandler):
 
     def service(self, details: grpc.HandlerCallDetails) -> Any:
         kind = details.method.rpartition("/")[2]
-        if kind == "Watch":
+        if kind in ("Watch", "Multiplex"):  # it forwards only unary calls, and would end a stream after one response
             return None
 
         def pass_on(request: bytes, context: Any) -> Any:
