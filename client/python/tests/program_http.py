@@ -12,7 +12,7 @@ import distlock
 
 _, endpoint, url, name = sys.argv
 
-with distlock.Client(endpoint) as client:
+with distlock.Client(endpoint, unary=True) as client:  # a stream would report the break before the guard is tested
     # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock(name, ttl=120).acquire()
     print("holds", flush=True)

@@ -208,7 +208,7 @@ def test_check() -> None:
     fine.close()
 
 
-with distlock.Client(sys.argv[1]) as client:
+with distlock.Client(sys.argv[1], unary=True) as client:  # a stream would report the break before the guard is tested
     # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock("account/1", "account/2", ttl=120).acquire()
     test_misuse_raises_and_changes_nothing(lock)

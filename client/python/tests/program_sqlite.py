@@ -16,7 +16,7 @@ database = sqlite3.connect(sys.argv[2], timeout=60)
 guard.check(database)
 accounts.check(database)
 
-with distlock.Client(sys.argv[1]) as client:
+with distlock.Client(sys.argv[1], unary=True) as client:  # a stream would report the break before the guard is tested
     # With this TTL, the client does not notice the loss of the lock until long after the test.
     lock = client.lock("account/1", ttl=120).acquire()
 
