@@ -2,6 +2,9 @@
 
 import base64
 import json
+import logging
+import queue
+import threading
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 import distlock
-from distlock import expiry
+from distlock import expiry, thread
 
 
 def jwt(issued: float, lifetime: int) -> str:
@@ -42,3 +45,23 @@ def test_client_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     file.write_text(jwt(time.time() - 86400, 90000))
     distlock.Client("unused.invalid:1", token_file=str(file)).close()
     assert f"write a new token to {file}" in caplog.text
+
+
+def test_log_handlers_run_outside_the_background_thread() -> None:
+    """A handler that blocked there would stop every renewal in the process."""
+    threads: "queue.SimpleQueue[int]" = queue.SimpleQueue()
+
+    class Handler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            threads.put(threading.get_ident())
+
+    async def check() -> int:
+        expiry.ExpiryWarning("file").check(jwt(time.time() - 86400, 90000))
+        return threading.get_ident()
+
+    logger, handler = logging.getLogger("distlock"), Handler()
+    logger.addHandler(handler)
+    try:
+        assert thread.run(check()) != threads.get()
+    finally:
+        logger.removeHandler(handler)

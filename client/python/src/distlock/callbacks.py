@@ -8,6 +8,8 @@ import queue
 import threading
 from typing import Any, Callable, Optional
 
+from .thread import is_background
+
 
 class Runner:
     """Calls functions in order, in a thread that starts on first use. Only the background thread adds them."""
@@ -63,8 +65,12 @@ def notify(callback: Optional[Callable[..., object]], *args: Any) -> None:
 
 
 def log_warning(message: str, *args: object) -> None:
-    """Queues a warning for the logger named distlock."""
-    _logs.add(lambda: logging.getLogger("distlock").warning(message, *args))
+    """Warns through the logger named distlock. The background thread only queues the warning."""
+    logger = logging.getLogger("distlock")
+    if is_background():
+        _logs.add(lambda: logger.warning(message, *args))
+    else:
+        logger.warning(message, *args)
 
 
 def flush_callbacks(timeout: float) -> None:

@@ -2,9 +2,10 @@
 
 import base64
 import json
-import logging
 import time
 from typing import Optional, Tuple
+
+from .callbacks import log_warning
 
 LEEWAY = 30.0  # seconds for which servers accept an expired JWT
 
@@ -25,7 +26,7 @@ class ExpiryWarning:
             return
         expires, self._pending = self._pending[1], None
         if now < expires + LEEWAY:  # after that, calls report the expiry
-            logging.getLogger("distlock").warning(
+            log_warning(
                 "the access token is expiring at %s, and locks will be lost soon after: write a new token to %s",
                 time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expires)),
                 self._file,

@@ -77,6 +77,14 @@ def started() -> bool:
     return _loop is not None
 
 
+def is_background() -> bool:
+    """Reports whether the caller runs in the background thread."""
+    try:
+        return asyncio.get_running_loop() is _loop
+    except RuntimeError:  # this thread has no event loop
+        return False
+
+
 def spawn(tasks: Set["asyncio.Task[Any]"], work: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
     """Starts a task from the background thread, and keeps it in tasks until it is done."""
     task = asyncio.get_running_loop().create_task(work)
