@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/contexts"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/escape"
@@ -189,7 +190,7 @@ func lockCommandLine(verb, name string, token fence.Token, flags []string) strin
 // connectionFlags returns the connection flags on the command line, which a suggested command
 // needs to reach the same cluster.
 func (r *remote) connectionFlags() (args []string) {
-	for _, name := range []string{"context", "endpoints", "tls", "tls-ca", "tls-cert", "tls-key", "token-file", "github-audience"} {
+	for _, name := range append([]string{"context"}, contexts.Keys...) {
 		flag := r.flags.Lookup(name)
 		switch {
 		case cmdline.SourceOf(flag) != cmdline.FromFlag:
