@@ -3,7 +3,7 @@
 //	the job's variables -> Source.Token -> GitHub's token endpoint -> a JWT for client.WithTokenSource
 //
 // The request token is a secret, because it can obtain JWTs for any audience until the job ends. It
-// goes only to the job's endpoint, and errors quote neither it, the URL nor a response. The package
+// is sent only to the job's endpoint. Errors never include it, the URL or the response body. The package
 // does not hide it from the job's other processes, which have the same variables.
 package actions
 
