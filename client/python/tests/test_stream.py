@@ -10,6 +10,7 @@ import pathlib
 import queue
 import threading
 import time
+import weakref
 from typing import Any, Callable, Counter, Iterator, List
 
 import grpc
@@ -113,6 +114,17 @@ def open_stream(client: distlock.Client) -> None:
         return bool(current and current.is_open)
 
     until(is_open)
+
+
+def test_only_some_clients_of_a_process_stream(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(servers, "MAX_STREAMING_CLIENTS", 1)
+    monkeypatch.setattr(servers.Servers, "_streaming", weakref.WeakSet())
+    with distlock.Client(proxy.endpoint) as first, distlock.Client(proxy.endpoint) as second:
+        open_stream(first)
+        second.lock("unary").acquire().release()
+        assert second._core.servers._opening is None and len(proxy.tokens) == 1
+        first.close()
+        open_stream(second)
 
 
 @pytest.mark.parametrize("explicit", (False, True))

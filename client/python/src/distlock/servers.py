@@ -47,6 +47,7 @@ SPARE_LIFETIME = 5.0  # seconds that a working connection stays open after the c
 LEVEL_TIMEOUT = 10.0  # seconds that a call waits for its server's level to rise
 SILENCE_WARNING = 3.0  # seconds without any response, after which a wait for a lock logs a warning
 MIN_STREAM_PAUSE, MAX_STREAM_PAUSE = 1.0, 30.0  # seconds between streams; the pause grows while their probes fail
+MAX_STREAMING_CLIENTS = 16  # per process, because one thread reconnects them all after a failover, and must still renew on time
 MAX_STREAM_SILENCE = 1.0  # seconds without a response that is due, after which calls avoid the stream
 
 # The gRPC method and response type for each request type.
@@ -162,6 +163,8 @@ def is_cluster_specific(request: Any) -> bool:
 
 class Servers:
     """The cluster members, or the single server. Only the background thread uses this class."""
+
+    _streaming: "weakref.WeakSet[Servers]" = weakref.WeakSet()  # shared by all clients
 
     def __init__(self, endpoints: Sequence[str], tls: Optional[TLS], token_file: Optional[str], unary: bool = False) -> None:
         self._endpoints: List[str] = [e for text in endpoints for e in validate.endpoints(text)] or [DEFAULT_ENDPOINT]
@@ -458,6 +461,7 @@ class Servers:
     def shut_down(self) -> None:
         """Closes all connections, and stops looking for the leader."""
         self._shut_down = True
+        self._streaming.discard(self)
         if self._seeking:
             self._seeking[1].cancel()
         for task in self._tasks:
@@ -529,8 +533,14 @@ class Servers:
         if self._stream and self._stream.is_open:
             for lease_id in lease_ids:
                 self.listener.refresh(lease_id)
-        elif not self._opening or self._opening.done():
+        elif (not self._opening or self._opening.done()) and self._may_stream():
             self._opening = spawn(self._tasks, self._open_stream(self.listener))
+
+    def _may_stream(self) -> bool:
+        """Reports whether this client is among those that use a stream, and adds it if there is room."""
+        if len(self._streaming) < MAX_STREAMING_CLIENTS and not self._shut_down:
+            self._streaming.add(self)
+        return self in self._streaming
 
     async def _open_stream(self, listener: Listener) -> None:
         """Opens a stream, and starts to use it if it passes its probe. See stream.py."""
