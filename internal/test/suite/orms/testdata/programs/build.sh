@@ -15,4 +15,7 @@ ln -s "$repository/client/typescript" node_modules/@distlock/client
 PRISMA_SCHEMA_ENGINE_BINARY=/bin/false CHECKPOINT_DISABLE=1 "$tools/node_modules/.bin/prisma" generate
 "$tools/node_modules/.bin/tsc" --strict --skipLibCheck --target es2022 --module nodenext --lib esnext prisma.mts drizzle.mts
 
-javac -d classes -cp "$tools/jars/*" -sourcepath "$repository/client/java/core/src/main/java" Spring.java
+# Leave out the client's module descriptor, which would make javac ignore the class path.
+mkdir -p sources
+cp -R "$repository/client/java/core/src/main/java/io" sources
+javac -d classes -cp "$tools/jars/*" -sourcepath sources Spring.java
