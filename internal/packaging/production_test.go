@@ -96,7 +96,9 @@ func (n *network) await(command string) {
 // healthyLeader waits for all members, checks that the doctor finds no problem, and returns the leader.
 func (n *network) healthyLeader() string {
 	n.t.Helper()
-	n.await("distlock cluster status")
+	for _, name := range members { // a restarted member is healthy before it has heard from the leader
+		n.await("distlock cluster status --endpoints " + name + ".example.com:50051")
+	}
 	out := n.follow("workstation", "distlock doctor")
 	summary := regexp.MustCompile(`3 members, leader (\w+): 0 problems, \d+ hints?, 0 skipped`).FindStringSubmatch(out)
 	if summary == nil {
