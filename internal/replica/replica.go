@@ -69,7 +69,7 @@ func (r *Replica) Close() error { return r.CloseWithin(closeTimeout) }
 
 // CloseWithin is Close, but waits at most d for a hung disk.
 func (r *Replica) CloseWithin(d time.Duration) error {
-	deadline := time.Now().Add(d)
+	halfway, deadline := time.Now().Add(d/2), time.Now().Add(d)
 	if !r.proposer.close() {
 		return nil
 	}
@@ -81,7 +81,11 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		r.life.group.Wait()
 		close(idle)
 	}()
-	r.waitUnlessStalled(idle, deadline)
+	// Requests queue up only behind a write. Without one, the goroutines are waiting for followers, whose
+	// disks may hang, and the shutdown ends that wait.
+	if !r.waitUnlessStalled(idle, halfway) && r.disk.Writing() > 0 {
+		r.waitUnlessStalled(idle, deadline)
+	}
 	r.peers.Stop()
 	closed := make(chan struct{})
 	var err error

@@ -456,6 +456,27 @@ func TestHungMembersReportNoLeader(t *testing.T) {
 	})
 }
 
+// TestLeaderClosesWhileFollowersHang checks that a commit which cannot finish does not make Close fail.
+func TestLeaderClosesWhileFollowersHang(t *testing.T) {
+	for _, limit := range []time.Duration{500 * time.Millisecond, closeTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			leader := s.leader()
+			s.setAll(hangs)
+			s.disks[leader.nodeID].Set(fastSync)
+			committed := make(chan error, 1)
+			go func() { committed <- commit(leader) }()
+			time.Sleep(100 * time.Millisecond)
+			if err := leader.CloseWithin(limit); err != nil {
+				t.Errorf("CloseWithin(%v) = %v", limit, err)
+			}
+			if err := <-committed; !errors.Is(err, lease.ErrOutcomeUnknown) {
+				t.Errorf("commit = %v, want an unknown outcome", err)
+			}
+		})
+	}
+}
+
 func TestShortPausesCauseNoElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDiskScene(t, 3)
