@@ -53,7 +53,8 @@ func (l *Lock) finish(ctx context.Context) error {
 			return err
 		}
 	}
-	if errors.Is(before, ErrInDoubt) && released != nil {
+	isStillShared := l.ctx.Err() == nil // no release was sent
+	if errors.Is(before, ErrInDoubt) && (released != nil || isStillShared) {
 		return before
 	}
 	return nil

@@ -45,13 +45,13 @@ func (l *Lock) WaitHeld(ctx context.Context) error {
 	r := &l.client.renewal
 	for {
 		r.mu.Lock()
-		err, confirmed := l.err(), l.session.doubt
+		err, changed := l.err(), l.session.doubt
 		r.mu.Unlock()
 		if !errors.Is(err, ErrInDoubt) {
 			return err
 		}
 		select {
-		case <-confirmed:
+		case <-changed:
 		case <-l.Done():
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", err, ctx.Err())
@@ -92,6 +92,14 @@ func (s *session) beginDoubt() {
 	}
 	if limit := s.locks[0].limit; limit != nil {
 		limit.isCapped = true
+	}
+}
+
+// wakeWaitHeld makes the blocked calls of WaitHeld check their handles again.
+func (s *session) wakeWaitHeld() {
+	if s.doubt != nil {
+		close(s.doubt)
+		s.doubt = make(chan struct{})
 	}
 }
 

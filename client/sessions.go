@@ -79,7 +79,7 @@ type session struct {
 	ended     bool // released or lost
 	gone      bool // the server has confirmed that the lease has ended
 	lastErr   error
-	doubt     chan struct{} // not nil while the session is in doubt; closed when a renewal confirms it
+	doubt     chan struct{} // not nil while the session is in doubt; closed to wake WaitHeld
 	// onlyRepeats means that a renewal is in flight, and that the next one would ask for nothing new.
 	onlyRepeats bool
 
@@ -255,6 +255,7 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 		lost = nil
 	}
 	if !l.dropHandle(all) {
+		l.session.wakeWaitHeld()
 		return false, state, lost
 	}
 	l = l.primary()

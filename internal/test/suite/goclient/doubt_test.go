@@ -240,3 +240,34 @@ func TestMaxDoubtIsValidated(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitHeldEndsWithItsOwnHandle(t *testing.T) {
+	runOutageScene(t, func(s *outageScene) {
+		l := s.hold()
+		handle := l.Share()
+		s.stopServer()
+		time.Sleep(time.Minute)
+		time.AfterFunc(time.Second, func() { _ = handle.Release(s.Context()) })
+		ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
+		defer cancel()
+		if err := handle.WaitHeld(ctx); !errors.Is(err, client.ErrReleased) {
+			s.Errorf("WaitHeld = %v, want ErrReleased", err)
+		}
+		wantDoubt(s.T, l)
+	})
+}
+
+// TestDoReportsDoubtOfSharedLock checks the case in which Do sends no release, because another handle remains.
+func TestDoReportsDoubtOfSharedLock(t *testing.T) {
+	runOutageScene(t, func(s *outageScene) {
+		err := s.holder.Do(s.Context(), "job", func(_ context.Context, l *client.Lock) error {
+			l.Share()
+			s.stopServer()
+			time.Sleep(time.Minute)
+			return nil
+		}, client.MaxDoubt(time.Hour))
+		if !errors.Is(err, client.ErrInDoubt) {
+			s.Errorf("Do = %v, want ErrInDoubt", err)
+		}
+	})
+}
