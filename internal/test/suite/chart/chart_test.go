@@ -162,7 +162,7 @@ func TestDefaults(t *testing.T) {
 func TestValuesReachTheManifests(t *testing.T) {
 	render(t, chart, `
 image: example.org/distlock:1.0
-imagePullSecrets: [registry]
+imagePullSecrets: [registry, {name: mirror}]
 members: 5
 peerSecret: certificates
 settings: {max-leases: 5000000, max-ttl: 1h, run-async: true, http-host: [a.example.org, b.example.org]}
@@ -181,6 +181,7 @@ tolerations: [{key: locks, operator: Exists}]`).check(t, fields{
 		pod + "nodeSelector.disk":             "ssd",
 		pod + "tolerations.0.key":             "locks",
 		pod + "imagePullSecrets.0.name":       "registry",
+		pod + "imagePullSecrets.1.name":       "mirror",
 		jobPod + "imagePullSecrets.0.name":    "registry",
 		jobPod + "containers.0.args":          ",locks-4=locks-4.locks-members.",
 		"Service/locks spec.type":             "LoadBalancer",

@@ -16,7 +16,11 @@ securityContext:
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- range . }}
+  {{- if kindIs "string" . }}
   - name: {{ quote . }}
+  {{- else }}
+  - name: {{ quote .name }}
+  {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}
