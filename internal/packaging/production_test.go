@@ -117,8 +117,10 @@ func (n *network) runJobWithout(member string) {
 	check(n.t, job.Start())
 	n.await("distlock lock check jobs/report --token 1")
 	n.on("switch").sh("ip link set " + member + " down")
-	if err := job.Wait(); err != nil || out.String() != "finished\n" {
-		n.t.Fatalf("without %s, the job ended with %v and printed %q, want only %q", member, err, out.String(), "finished\n")
+	// The run reports a call that was in flight to that member, such as the one that got the grant.
+	want := regexp.MustCompile(`^(distlock: waiting for a server: .*\n)?finished\n$`)
+	if err := job.Wait(); err != nil || !want.MatchString(out.String()) {
+		n.t.Fatalf("without %s, the job ended with %v and printed %q, want %s", member, err, out.String(), want)
 	}
 	contains(n.t, n.sh("workstation", "distlock lock get jobs/report"), "free")
 }
