@@ -1,1 +1,1 @@
-SELECT COUNT(*) FROM unnest(pg_catalog.string_to_array(pg_catalog.current_setting('distlock.admissions', true), ' ')) AS admission WHERE admission = $1::text
+SELECT COALESCE($1::text = ANY (pg_catalog.string_to_array(pg_catalog.current_setting('distlock.admissions', true), ' ')), false)::integer
