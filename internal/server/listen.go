@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"go.uber.org/zap"
 )
@@ -91,7 +92,7 @@ func (p *dualListener) Close() error {
 }
 
 func (s *Server) listen() error {
-	if s.listener != nil {
+	if s.cfg.Listener != nil {
 		return nil
 	}
 	host := s.cfg.Address
@@ -116,8 +117,36 @@ func (s *Server) listen() error {
 	return nil
 }
 
+// maxQueuedStart is how long a starting member leaves clients in its listen queue.
+const maxQueuedStart = 500 * time.Millisecond
+
+// refuseClientsIfSlow closes a member's client port if its start takes long, as with a slow disk or a large
+// log. Its clients then renew at another member, instead of waiting for this one. The returned function
+// ends the start, and reports whether the port must be opened again.
+func (s *Server) refuseClientsIfSlow() (wasClosed func() bool) {
+	canReopen := s.cfg.Listener == nil && s.cfg.Port != 0
+	if !s.isMember() || !canReopen {
+		return func() bool { return false }
+	}
+	closed := make(chan struct{})
+	timer := s.cfg.Clock.AfterFunc(maxQueuedStart, func() {
+		s.listener.Close()
+		close(closed)
+	})
+	return func() bool {
+		if timer.Stop() {
+			return false
+		}
+		<-closed
+		return true
+	}
+}
+
 func (s *Server) closeListeners() error {
 	err := s.listener.Close()
+	if errors.Is(err, net.ErrClosed) { // by refuseClientsIfSlow
+		err = nil
+	}
 	for _, w := range []*httpPort{&s.http, &s.metricsPort} {
 		if w.Listener != nil {
 			err = errors.Join(err, w.Close())

@@ -1,14 +1,20 @@
 package server_test
 
 import (
+	"errors"
 	"net"
 	"strconv"
+	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
@@ -62,6 +68,63 @@ func TestLocalhostListensOnBothLoopbacks(t *testing.T) {
 			if err := r.Stop(); err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+// slowStart makes a server take two seconds to open its log, and calls meanwhile at the end of them.
+// The server is a cluster's only member if peerAddress is set.
+func slowStart(t *testing.T, address, peerAddress string, meanwhile func()) func(*server.Config) {
+	return func(c *server.Config) {
+		rig.Durable(t.TempDir())(c)
+		_, port, _ := net.SplitHostPort(address)
+		c.Port, _ = strconv.Atoi(port)
+		c.Clock = clockwork.NewRealClock()
+		if peerAddress != "" {
+			c.NodeID, c.PeerAddress, c.InitialCluster = "n1", peerAddress, map[string]string{"n1": peerAddress}
+		}
+		c.AdjustReplica(func(*replica.Config) {
+			time.Sleep(2 * time.Second)
+			meanwhile()
+		})
+	}
+}
+
+// TestSlowStartRefusesClientsOfMembers checks that a member sends clients to the other members while it opens
+// its log, and that a single server lets them wait.
+func TestSlowStartRefusesClientsOfMembers(t *testing.T) {
+	for _, peerAddress := range []string{"", memnet.Address()} {
+		synctest.Test(t, func(t *testing.T) {
+			address := memnet.Address()
+			r := rig.Start(t, slowStart(t, address, peerAddress, func() {
+				conn, err := memnet.Dial(t.Context(), address)
+				if err == nil {
+					conn.Close()
+				}
+				if errors.Is(err, syscall.ECONNREFUSED) != (peerAddress != "") {
+					t.Errorf("with peer address %q, a connection during the start ended with %v", peerAddress, err)
+				}
+			}))
+			if got := r.Addr().String(); got != address {
+				t.Errorf("the server listens on %s, want %s", got, address)
+			}
+			r.AwaitNewestLevel().Acquire("a", time.Minute)
+		})
+	}
+}
+
+func TestPortTakenDuringSlowStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		address, cfg := memnet.Address(), rig.InMemory()
+		slowStart(t, address, memnet.Address(), func() {
+			other, err := memnet.Listen("tcp", address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { other.Close() })
+		})(&cfg)
+		if _, err := server.New(cfg); err == nil || !strings.HasSuffix(err.Error(), "choose a different port with --port") {
+			t.Errorf("New = %v, want only the advice to choose another port", err)
 		}
 	})
 }

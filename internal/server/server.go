@@ -82,8 +82,16 @@ func New(cfg Config) (*Server, error) {
 			s.metrics.Loaded(r.name)
 		}
 	}
-	if err := s.open(); err != nil {
+	portWasClosed := s.refuseClientsIfSlow()
+	err = s.open()
+	mustListen := portWasClosed()
+	if err != nil {
 		return nil, errors.Join(err, s.closeListeners(), s.access.audit.Close(context.Background()))
+	}
+	if mustListen {
+		if err := s.listen(); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
 	}
 	return s, nil
 }
