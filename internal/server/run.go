@@ -76,9 +76,7 @@ func (s *Server) Run(ctx context.Context) error {
 	if closeErr := s.closeLog(drainCtx); closeErr != nil && err == nil {
 		err = closeErr
 	}
-	if auditErr := s.access.audit.Close(drainCtx); auditErr != nil {
-		s.cfg.Logger.Warn("the last audit log entries may have been lost", zap.Error(auditErr))
-	}
+	s.closeAudit(drainCtx)
 	s.waitForReaders(&readers)
 	s.stopHTTP(httpCtx)
 	if dirGone { // the shutdown was requested, and the error has already been logged
@@ -135,6 +133,16 @@ func (s *Server) closeLog(drainCtx context.Context) error {
 	defer cancel()
 	s.closeHistory(ctx)
 	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
+}
+
+// closeAudit writes the last audit log entries. It waits until the drain deadline, but at least minCloseTime.
+func (s *Server) closeAudit(drainCtx context.Context) {
+	deadline, _ := drainCtx.Deadline()
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), minCloseTime))
+	defer cancel()
+	if err := s.access.audit.Close(ctx); err != nil {
+		s.cfg.Logger.Warn("the last audit log entries may have been lost", zap.Error(err))
+	}
 }
 
 const minCloseTime = 500 * time.Millisecond

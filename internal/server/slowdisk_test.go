@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
@@ -17,6 +19,7 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // onDisk makes a server write its log and votes to a disk.
@@ -95,4 +98,32 @@ func connectTo(t *testing.T, cluster rig.Cluster) *client.Client {
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// TestLeaderStopsWhileFollowersHang uses up the drain timeout with a grant that cannot be committed.
+func TestLeaderStopsWhileFollowersHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		core, warnings := observer.New(zap.WarnLevel)
+		disks := make(map[string]*virtualdisk.Disk)
+		cluster := rig.StartThree(t, func(c *server.Config) {
+			disks[c.NodeID] = virtualdisk.New(time.Millisecond)
+			onDisk(disks[c.NodeID])(c)
+			c.Clock, c.Logger = clockwork.NewRealClock(), zap.New(core)
+		})
+		leader := cluster.Leader()
+		for _, follower := range cluster[1:] {
+			disks[follower.Config.NodeID].Set(time.Hour)
+			defer disks[follower.Config.NodeID].Set(0)
+		}
+		go func() {
+			_, _ = leader.Locks().Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute)})
+		}()
+		time.Sleep(100 * time.Millisecond)
+		if err := leader.Stop(); err != nil {
+			t.Errorf("Run = %v, want nil", err)
+		}
+		if logged := warnings.FilterMessageSnippet("audit").All(); len(logged) > 0 {
+			t.Errorf("logged %v, want no warning about the audit log", logged)
+		}
+	})
 }
