@@ -157,7 +157,7 @@ func (r *Report) peerOf(node string) *Peer {
 
 // removalAdvice explains how the cluster can continue without a member.
 func (r *Report) removalAdvice(node string) string {
-	const rejoin = ", and start it again with an empty directory and --join"
+	const rejoin = ", and start it again with an empty directory and --join instead of --initial-cluster"
 	switch {
 	case r.Leader != "":
 		return "run distlock cluster remove " + node + rejoin
@@ -195,13 +195,14 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		}
 	}
 	_, responded := r.byNode()[about]
-	addresses, restartAdvice := s.Address, "start the server there, or correct the address"
+	addresses, restartAdvice := s.Address, "unless it is still starting, start the server there, or correct the address"
 	if r.allMembersResponded() {
 		restartAdvice = "every member responded at another address, so correct this one or remove it from the endpoints. " +
 			"Never start a former member from its old data directory"
 	}
 	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
-		addresses, restartAdvice = addresses+" and "+p.Address, "restart it with its data directory. If the directory is lost, "+r.removalAdvice(about)
+		addresses += " and " + p.Address
+		restartAdvice = "check its log. Unless it is still starting, restart it with its data directory. If the directory is lost, " + r.removalAdvice(about)
 	}
 	// The member is fine, and clients on this machine use it through the endpoints.
 	bypassed := !s.Endpoint && r.member(about).Healthy && r.Leader != ""

@@ -130,6 +130,7 @@ func (s *Server) refuseClientsIfSlow() (wasClosed func() bool) {
 	}
 	closed := make(chan struct{})
 	timer := s.cfg.Clock.AfterFunc(maxQueuedStart, func() {
+		s.cfg.Logger.Info("still starting; the client port stays closed until the log is open")
 		s.listener.Close()
 		close(closed)
 	})
