@@ -116,6 +116,9 @@ func showStatus(w io.Writer, s client.Status) {
 	}
 	fmt.Fprintf(w, "distlock %s, up %s, %s%s; term %d, last token %d\n", s.Version, output.Ago(s.StartedAt), durability, level, s.Term, s.LastToken)
 	fmt.Fprintf(w, "%s, %s, %d waiting\n", output.Pluralize(int(s.Leases), "lease"), output.Pluralize(int(s.Locks), "lock"), s.Waiters)
+	if s.Leader == "" && len(s.Members) > 0 {
+		fmt.Fprintln(w, "without a leader, these figures may be out of date; after a restart they are too low until one is elected")
+	}
 	fmt.Fprintln(w, describeHistory(s))
 	if s.Restored != nil {
 		format := "restored %s from a backup of cluster %s\n"

@@ -42,6 +42,9 @@ func TestStatusNamesSlowDisks(t *testing.T) {
 		if !strings.Contains(text, "PEERS  SYNC\n") || !strings.HasSuffix(text, " 2ms\n") {
 			t.Errorf("%v: want the sync times in the last column:\n%s", c.syncs, text)
 		}
+		if strings.Contains(text, "may be out of date") != (c.leader == "") {
+			t.Errorf("with leader %q, want a warning about the figures only if there is none:\n%s", c.leader, text)
+		}
 		problem := ""
 		if err := clusterProblem(s); err != nil {
 			problem = err.Error()
