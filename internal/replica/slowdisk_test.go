@@ -50,7 +50,7 @@ func newDiskScene(t *testing.T, members int) *diskScene {
 		disk := s.disks[cfg.NodeID]
 		cfg.Logger, cfg.WrapLog, cfg.WrapVote, cfg.WrapProbe = zap.New(core), disk.WrapLog, disk.WrapVote, disk.WrapProbe
 	})
-	t.Cleanup(func() { s.setAll(0) })
+	t.Cleanup(s.repairAll)
 	s.running = maps.Clone(s.nodes)
 	waitForLevel(t, s.leader().Replica, machine.NewestLevel)
 	time.Sleep(2 * time.Second)
@@ -63,10 +63,15 @@ func (s *diskScene) setAll(syncTime time.Duration) {
 	}
 }
 
+func (s *diskScene) repairAll() {
+	for _, disk := range s.disks {
+		disk.Repair()
+	}
+}
+
 // kill stops a node without a transfer, however slow its disk is.
 func (s *diskScene) kill(n *node) Config {
-	defer s.disks[n.nodeID].Set(s.disks[n.nodeID].Set(0))
-	synctest.Wait() // otherwise Close can still see the hung write, and give up
+	defer s.disks[n.nodeID].Set(s.disks[n.nodeID].Repair())
 	s.mu.Lock()
 	delete(s.running, n.nodeID)
 	s.mu.Unlock()
@@ -75,7 +80,7 @@ func (s *diskScene) kill(n *node) Config {
 
 func (s *diskScene) restart(cfg Config) {
 	n := s.start(cfg)
-	s.t.Cleanup(func() { s.setAll(0) }) // runs before the node is closed
+	s.t.Cleanup(s.repairAll) // runs before the node is closed
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running[n.nodeID] = n
@@ -138,7 +143,7 @@ func (s *diskScene) repeat(operation func(leader *node) error) *progress {
 		}
 	})
 	s.t.Cleanup(func() {
-		s.setAll(0)
+		s.repairAll()
 		group.Wait()
 	})
 	return p

@@ -63,7 +63,7 @@ func TestHoldersOutlastSlowDisks(t *testing.T) {
 				leader, busy := cluster.Leader(), connectTo(t, cluster)
 				for _, disk := range disks {
 					disk.Set(row.followers)
-					defer disk.Set(0)
+					defer disk.Repair()
 				}
 				disks[leader.Config.NodeID].Set(row.leader)
 				if row.stopLeader {
@@ -113,7 +113,7 @@ func TestLeaderStopsWhileFollowersHang(t *testing.T) {
 		leader := cluster.Leader()
 		for _, follower := range cluster[1:] {
 			disks[follower.Config.NodeID].Set(time.Hour)
-			defer disks[follower.Config.NodeID].Set(0)
+			defer disks[follower.Config.NodeID].Repair()
 		}
 		go func() {
 			_, _ = leader.Locks().Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"a"}, Ttl: rig.Span(time.Minute)})

@@ -3,6 +3,7 @@ package virtualdisk
 
 import (
 	"sync"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,6 +28,14 @@ func (d *Disk) Set(syncTime time.Duration) (previous time.Duration) {
 	defer d.mu.Unlock()
 	close(d.changed)
 	previous, d.syncTime, d.changed = d.syncTime, syncTime, make(chan struct{})
+	return previous
+}
+
+// Repair makes syncs instant, and waits for those in progress. Call it before closing the disk's server, which
+// gives up if it still sees a hung write. It returns the previous sync time.
+func (d *Disk) Repair() (previous time.Duration) {
+	previous = d.Set(0)
+	synctest.Wait()
 	return previous
 }
 
