@@ -122,27 +122,30 @@ func (s *Server) serve() error {
 	return nil
 }
 
-// closeLog closes the history and the log. If the disk hangs, it waits until the drain deadline,
-// but gives each at least minCloseTime.
+// closeLog closes the history and the log.
 func (s *Server) closeLog(drainCtx context.Context) error {
 	if s.replica == nil {
 		return s.log.Close()
 	}
-	deadline, _ := drainCtx.Deadline()
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), minCloseTime))
+	ctx, cancel := context.WithTimeout(context.Background(), closeTime(drainCtx))
 	defer cancel()
 	s.closeHistory(ctx)
-	return s.replica.CloseWithin(max(time.Until(deadline), minCloseTime))
+	return s.replica.CloseWithin(closeTime(drainCtx))
 }
 
-// closeAudit writes the last audit log entries. It waits until the drain deadline, but at least minCloseTime.
+// closeAudit writes the last audit log entries.
 func (s *Server) closeAudit(drainCtx context.Context) {
-	deadline, _ := drainCtx.Deadline()
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(deadline), minCloseTime))
+	ctx, cancel := context.WithTimeout(context.Background(), closeTime(drainCtx))
 	defer cancel()
 	if err := s.access.audit.Close(ctx); err != nil {
 		s.cfg.Logger.Warn("the last audit log entries may have been lost", zap.Error(err))
 	}
+}
+
+// closeTime is how long to wait for a file on a disk that may hang: until the drain deadline, but at least minCloseTime.
+func closeTime(drainCtx context.Context) time.Duration {
+	deadline, _ := drainCtx.Deadline()
+	return max(time.Until(deadline), minCloseTime)
 }
 
 const minCloseTime = 500 * time.Millisecond
