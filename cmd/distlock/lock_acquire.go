@@ -185,7 +185,7 @@ func acquireCommand() *cobra.Command {
 The lock is not renewed after this command exits. It expires after its TTL
 unless you renew its lease with 'distlock lease keepalive'. No renewal extends
 it beyond --hold-at-most. If no server answers in time, the request may still be
-granted later, and that lock also expires after its TTL.
+granted later, and that lock is then held until its lease ends.
 
 With --limit, the output includes the hold's slots: the lowest free numbers from
 0, one per permit.`,
