@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"time"
 
 	"google.golang.org/grpc/test/bufconn"
 )
@@ -187,11 +188,42 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 type conn struct {
 	net.Conn
 	local, remote netip.AddrPort
+
+	mu           sync.Mutex
+	readDeadline time.Time
 }
 
 func (c *conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	return n, c.translate("read", err)
+	for {
+		n, err := c.Conn.Read(b)
+		err = c.translate("read", err)
+		if !errors.Is(err, os.ErrDeadlineExceeded) || !c.clearStaleTimeout() {
+			return n, err
+		}
+	}
+}
+
+// clearStaleTimeout undoes a timeout if the read deadline has not passed, and reports whether it
+// did. In bufconn, the timer of a deadline can still take effect after the deadline was replaced.
+// net/http provokes that after every request, when it interrupts a read with a past deadline.
+func (c *conn) clearStaleTimeout() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.readDeadline.IsZero() && !time.Now().Before(c.readDeadline) {
+		return false
+	}
+	return c.Conn.SetReadDeadline(c.readDeadline) == nil
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readDeadline = t
+	return c.Conn.SetReadDeadline(t)
+}
+
+func (c *conn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
 func (c *conn) Write(b []byte) (int, error) {

@@ -48,6 +48,22 @@ func TestDeadlineInABubble(t *testing.T) {
 	})
 }
 
+// TestReplacedDeadlineHasNoEffect replaces a deadline at the instant at which its timer fires.
+func TestReplacedDeadlineHasNoEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := connect(t)
+		for round := range 1000 {
+			near.SetReadDeadline(time.Now().Add(time.Second))
+			time.Sleep(time.Second)
+			near.SetReadDeadline(time.Time{})
+			time.AfterFunc(time.Second, func() { far.Write([]byte("x")) })
+			if _, err := near.Read(make([]byte, 1)); err != nil {
+				t.Fatalf("read without a deadline in round %d: %v", round, err)
+			}
+		}
+	})
+}
+
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := connect(t)
