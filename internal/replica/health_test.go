@@ -44,6 +44,25 @@ func TestLeaderTracksFollowers(t *testing.T) {
 	})
 }
 
+// TestLeaderIsNamedBeforeItServes checks that a client cannot get a lock and then a status without a leader.
+func TestLeaderIsNamedBeforeItServes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := tryOpen(Config{Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		time.Sleep(time.Minute) // the node is elected, but nobody receives its notification
+		if list, name, _ := r.Members(t.Context()); name == "" || !list[0].Leader {
+			t.Errorf("leader = %q among %+v, want this node", name, list)
+		}
+		if r.leader.get().serving {
+			t.Error("calls are routed to the node before its manager is notified")
+		}
+		waitLeader(t, r)
+	})
+}
+
 func TestDirectorySizes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, Config{Dir: t.TempDir(), SnapshotEntries: 50, SnapshotInterval: 10 * time.Millisecond})

@@ -56,6 +56,7 @@ type leader struct {
 	term    uint64
 	address string // peer address
 	client  string // client address, once known
+	isSelf  bool   // this node leads
 	serving bool   // this node leads, and its manager has been notified
 }
 
@@ -139,7 +140,8 @@ func (t *leaderTracker) update(change func(*leader)) {
 // transport.SetHeartbeatHandler.
 func (t *leaderTracker) observe(seen leader) {
 	t.update(func(l *leader) {
-		if l.serving && l.term >= seen.term || l.term > seen.term {
+		ownTerm := l.isSelf && l.term == seen.term
+		if ownTerm || l.term > seen.term {
 			return
 		}
 		if l.id != seen.id || l.address != seen.address || seen.id != "" && l.term != seen.term {

@@ -77,10 +77,15 @@ func (l *leadership) watch() {
 func (l *leadership) report(before, now lease.Leadership) bool {
 	if !now.Leader {
 		l.leader.update(func(known *leader) {
-			if known.serving = false; known.id == l.self {
+			if known.id == l.self {
 				*known = leader{}
 			}
 		})
+	}
+	elected := now.Leader && (!before.Leader || before.Term != now.Term)
+	own := leader{id: l.self, term: now.Term, address: l.cfg.PeerAddress, client: l.cfg.ClientAddress, isSelf: true}
+	if elected { // the manager may grant a lock at once, and a status after that must name the leader
+		l.leader.update(func(known *leader) { *known = own })
 	}
 	select {
 	case l.changes <- now:
@@ -90,11 +95,10 @@ func (l *leadership) report(before, now lease.Leadership) bool {
 	if !now.Leader && l.stalled.Load() {
 		l.proposer.abandon()
 	}
-	if now.Leader && (!before.Leader || before.Term != now.Term) {
+	if elected {
 		l.hasLed.Store(true)
-		l.leader.update(func(known *leader) {
-			*known = leader{id: l.self, term: now.Term, address: l.cfg.PeerAddress, client: l.cfg.ClientAddress, serving: true}
-		})
+		own.serving = true
+		l.leader.update(func(known *leader) { *known = own })
 		l.life.group.Go(func() {
 			l.relocation.onElected(now.Term)
 			l.levels.run(now.Term)
