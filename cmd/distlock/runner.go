@@ -34,11 +34,12 @@ const linger = 5 * time.Second
 type runner struct {
 	*runOptions
 	signals   <-chan os.Signal
-	nearLimit chan struct{}                     // buffer of one; signals the warning about the maximum hold time
-	atRisk    chan struct{}                     // buffer of one; signals the warning about missing renewals
-	process   atomic.Pointer[supervise.Process] // nil until the command runs
-	authError atomic.Pointer[client.Error]      // the server's most recent authentication error
-	settled   bool                              // a release was attempted, or the lock is left to expire
+	nearLimit chan struct{}                // buffer of one; signals the warning about the maximum hold time
+	atRisk    chan struct{}                // buffer of one; signals the warning about missing renewals
+	renewals  chan struct{}                // buffer of one; signals a new deadline
+	started   atomic.Bool                  // the command has been started
+	authError atomic.Pointer[client.Error] // the server's most recent authentication error
+	settled   bool                         // a release was attempted, or the lock is left to expire
 
 	hasMinHold bool // the server enforces --hold-at-least
 
@@ -53,7 +54,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err := o.parse(cmd); err != nil {
 		return err
 	}
-	r := &runner{runOptions: o, nearLimit: make(chan struct{}, 1), atRisk: make(chan struct{}, 1)}
+	r := &runner{runOptions: o, nearLimit: make(chan struct{}, 1), atRisk: make(chan struct{}, 1), renewals: make(chan struct{}, 1)}
 	path, err := findProgram(r.argv[0])
 	if err != nil {
 		return err
@@ -83,7 +84,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err != nil {
 		return r.notStarted(lock, cmdline.ExitFailed, err)
 	}
-	command := supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Linger: linger}
+	command := supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Renewals: r.renewals, Linger: linger}
 	if r.maxPause > 0 {
 		command.MaxPause = func() time.Duration { return r.pauseLimit(lock) }
 	}
@@ -91,8 +92,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err != nil {
 		return r.notStarted(lock, startExitCode(err), err)
 	}
-	r.process.Store(process)
-	process.Renewed() // the lease may have been renewed during Start
+	r.started.Store(true)
 	stopWatching := r.watchToken(c)
 	result, err := r.superviseCommand(lock, process)
 	stopWatching()
@@ -314,8 +314,9 @@ func ignorable(sig os.Signal) bool {
 
 // onRenew and onWarning are called from the client's goroutines.
 func (r *runner) onRenew(time.Time) {
-	if process := r.process.Load(); process != nil {
-		process.Renewed()
+	select {
+	case r.renewals <- struct{}{}:
+	default:
 	}
 }
 
@@ -338,7 +339,7 @@ func (r *runner) onWarning(w client.Warning) {
 	if authErr, ok := errors.AsType[*client.Error](w.Err); ok && errors.Is(authErr, client.ErrUnauthenticated) {
 		r.authError.Store(authErr)
 	}
-	if r.process.Load() != nil {
+	if r.started.Load() {
 		select {
 		case r.atRisk <- struct{}{}:
 		default:

@@ -61,6 +61,8 @@ type Command struct {
 	TTL  time.Duration // TTL of the lease
 	// Left returns how much longer the lease may be considered alive.
 	Left func() time.Duration
+	// Renewals signals that Left may have changed. It is served even while Start blocks, because starting can be slow.
+	Renewals <-chan struct{}
 	// Linger is how long descendants may keep running after the command has exited. They are killed
 	// sooner if only an eighth of the TTL is left.
 	Linger time.Duration

@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -102,6 +103,59 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 				t.Errorf("the deadline file still exists (%v)", err)
 			}
 		})
+	}
+}
+
+// startGate names a FIFO that holds up the command's process until its writer closes it. Variables are
+// initialized before init turns the test binary into a helper.
+const startGate = "TEST_START_GATE"
+
+var _ = func() error {
+	if len(os.Args) < 2 || os.Args[1] != beginCommand || os.Getenv(startGate) == "" {
+		return nil
+	}
+	_, err := os.ReadFile(os.Getenv(startGate))
+	return err
+}()
+
+// TestRenewalsAreForwardedDuringStart checks that the guard is not left with the first deadline while a
+// slow machine starts the command. It would terminate a command whose lease is healthy.
+func TestRenewalsAreForwardedDuringStart(t *testing.T) {
+	s, err := New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	gatePath := filepath.Join(t.TempDir(), "gate")
+	if err := syscall.Mkfifo(gatePath, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var deadlinesRead atomic.Int32
+	renewals := make(chan struct{})
+	go func() {
+		gate, err := os.OpenFile(gatePath, os.O_WRONLY, 0) // returns once the command's process is held up
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer gate.Close()
+		before := deadlinesRead.Load()
+		renewals <- struct{}{}
+		renewals <- struct{}{} // received after the first has been handled
+		if deadlinesRead.Load() == before {
+			t.Error("a renewal did not update the guard's deadline")
+		}
+	}()
+	p, err := s.Start(Command{Path: "/bin/sh", Args: []string{"sh", "-c", "exit 3"}, Env: append(os.Environ(), startGate+"="+gatePath),
+		TTL: time.Hour, Renewals: renewals, Left: func() time.Duration {
+			deadlinesRead.Add(1)
+			return time.Hour
+		}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := p.Wait(); err != nil || !reflect.DeepEqual(got, Result{Code: 3}) {
+		t.Errorf("Wait = %+v, %v, want exit code 3", got, err)
 	}
 }
 

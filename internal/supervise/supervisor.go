@@ -117,7 +117,8 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		return nil, &StartError{c.Path, err}
 	}
 	s.handleStops()
-	p.Renewed()
+	p.sendDeadline()
+	go p.forwardRenewals()
 	go p.listen()
 	if c.MaxPause != nil {
 		go p.requirePause()
@@ -129,9 +130,21 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 	return p, nil
 }
 
-// Renewed sends the new deadline to the guard without blocking. It reads the clock before the
+// forwardRenewals keeps the guard's deadline current until the guard exits.
+func (p *Process) forwardRenewals() {
+	for {
+		select {
+		case <-p.command.Renewals:
+			p.sendDeadline()
+		case <-p.done:
+			return
+		}
+	}
+}
+
+// sendDeadline sends the new deadline to the guard without blocking. It reads the clock before the
 // remaining time, so that a pause between the two makes the deadline early rather than late.
-func (p *Process) Renewed() {
+func (p *Process) sendDeadline() {
 	now := bootNow()
 	left := p.command.Left()
 	if p.isPaused.Load() { // the command must not continue with the old deadline in the file
@@ -202,7 +215,7 @@ func (p *Process) listen() {
 		case "born":
 			p.pid, _ = strconv.Atoi(rest)
 			p.commandBorn()
-			p.Renewed()
+			p.sendDeadline()
 			p.send("begin %d\n", int64(p.command.Linger))
 			close(p.begun)
 		case "stopped":
