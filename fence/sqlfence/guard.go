@@ -342,9 +342,9 @@ func (a *Admission) confirm(ctx context.Context) error {
 		// It may have been released along with an enclosing savepoint.
 	}
 	if d == PostgreSQL {
-		var n int
-		err := scanRow(ctx, a.tx, postgresqlConfirm, []any{strconv.FormatInt(a.number, 10)}, &n)
-		if err == nil && n == 0 {
+		var admissions string
+		err := scanRow(ctx, a.tx, postgresqlConfirm, nil, &admissions)
+		if err == nil && !slices.Contains(strings.Fields(admissions), strconv.FormatInt(a.number, 10)) {
 			err = ErrAdmissionLost
 		}
 		return err

@@ -40,6 +40,16 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGU
   SELECT '<' || pg_current_xact_id()::text || ' ' || key::text || '>'
 $$;
 
+-- Internal. Lets the transaction write to the tables that a resource's lock protects.
+CREATE OR REPLACE FUNCTION {schema}.distlock_add_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE AS $$
+  SELECT set_config('distlock.admitted', concat(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)), true)
+$$;
+
+-- Internal. Takes the two locks that show a token to distlock_wait. One alone could be mistaken for another lock.
+CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint) RETURNS text LANGUAGE sql VOLATILE AS $$
+  SELECT pg_advisory_xact_lock_shared(key # token)::text || pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token)::text
+$$;
+
 -- Internal. Waits for a resource's advisory lock. Every half second, it ends the sessions whose token for that
 -- resource is below pass_floor. While it ends none, the interval grows, which lets deadlock detection run.
 CREATE OR REPLACE FUNCTION {schema}.distlock_wait(key bigint, pass_floor bigint) RETURNS void LANGUAGE plpgsql AS $$
@@ -133,9 +143,9 @@ RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
   key bigint := {schema}.distlock_key(name);
   stored bigint;
+  unused text; -- an assignment is faster than PERFORM
 BEGIN
-  -- These two locks show the token to distlock_wait. One alone could be mistaken for another lock.
-  PERFORM pg_advisory_xact_lock_shared(key # token), pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token);
+  unused := {schema}.distlock_show_token(key, token);
   IF is_exclusive THEN
     IF NOT pg_try_advisory_xact_lock(key) THEN
       PERFORM {schema}.distlock_wait(key, pass_floor);
@@ -146,11 +156,11 @@ BEGIN
     INSERT INTO {table} AS f (id, resource, floor) VALUES (sha256(name), name, pass_floor)
       ON CONFLICT (id) DO UPDATE SET floor = greatest(f.floor, excluded.floor) RETURNING f.floor INTO stored;
   ELSE
-    PERFORM pg_advisory_xact_lock_shared(key);
+    unused := pg_advisory_xact_lock_shared(key);
     SELECT f.floor INTO stored FROM {table} AS f WHERE f.id = sha256(name) FOR SHARE;
   END IF;
   IF stored BETWEEN pass_floor AND token THEN
-    PERFORM set_config('distlock.admitted', concat(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)), true);
+    unused := {schema}.distlock_add_mark(key);
   END IF;
   RETURN stored;
 END $$;
@@ -187,17 +197,35 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.distlock_guard(floors_table {table}, name_list text, token_list text, floor_list text, admission text)
 RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  names bytea[] := string_to_array(name_list, ' ')::bytea[];
-  tokens bigint[] := string_to_array(token_list, ' ')::bigint[];
-  floors bigint[] := string_to_array(floor_list, ' ')::bigint[];
+  key bigint;
+  stored bigint;
+  names bytea[];
+  tokens bigint[];
+  floors bigint[];
+  unused text;
 BEGIN
+  unused := set_config('distlock.admissions', concat_ws(' ', current_setting('distlock.admissions', true), admission), true);
+  -- The fast path admits one valid pass to a known resource that nobody is writing. The loop decides all other cases.
+  IF strpos(name_list, ' ') = 0 AND current_setting('transaction_isolation') = 'read committed' THEN
+    key := {schema}.distlock_key(name_list::bytea);
+    unused := {schema}.distlock_show_token(key, token_list::bigint);
+    IF pg_try_advisory_xact_lock(key) THEN
+      UPDATE {table} AS f SET floor = greatest(f.floor, floor_list::bigint) WHERE f.id = sha256(name_list::bytea) RETURNING f.floor INTO stored;
+    END IF;
+    IF stored BETWEEN floor_list::bigint AND token_list::bigint THEN
+      unused := {schema}.distlock_add_mark(key);
+      RETURN stored;
+    END IF;
+  END IF;
+  names := string_to_array(name_list, ' ')::bytea[];
+  tokens := string_to_array(token_list, ' ')::bigint[];
+  floors := string_to_array(floor_list, ' ')::bigint[];
   FOR i IN 1 .. cardinality(names) LOOP
     floors[i] := {schema}.distlock_lock(names[i], tokens[i], floors[i], true);
     IF floors[i] > tokens[i] THEN
       RAISE SQLSTATE 'DL001';
     END IF;
   END LOOP;
-  PERFORM set_config('distlock.admissions', concat_ws(' ', current_setting('distlock.admissions', true), admission), true);
   RETURN array_to_string(floors, ' ');
 EXCEPTION WHEN SQLSTATE 'DL001' THEN
   RETURN array_to_string(floors, ' ');

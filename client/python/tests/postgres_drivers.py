@@ -86,6 +86,22 @@ def test_raw_connections(unprotected: Database, driver: str, wrapped: bool) -> N
     assert unprotected.tokens() == [2, 3]
 
 
+def test_psycopg_that_returns_text_as_bytes(unprotected: Database) -> None:
+    options: Any = {"client_encoding": "SQL_ASCII", "prepare_threshold": None}
+
+    async def write_asynchronously() -> None:
+        async with await psycopg.AsyncConnection.connect(DSN, **options) as connection:
+            async with distlock.AsyncPostgresGuard(unprotected.floors).write(connection, Pass(7), "job"):
+                await connection.execute(unprotected.insert(2))
+
+    with psycopg.connect(DSN, **options) as connection:
+        write(unprotected.guard, connection, unprotected.insert(1))
+        with pytest.raises(distlock.DistlockError, match="missing"):
+            distlock.PostgresColumn(unprotected.table, "token", "missing").check(connection)
+    asyncio.run(write_asynchronously())
+    assert unprotected.tokens() == [1, 2]
+
+
 @pytest.mark.parametrize("way", [write, admit])
 def test_django_before_its_first_query(unprotected: Database, way: Callable[..., None]) -> None:
     with pytest.raises(distlock.InvalidError, match="autocommit mode|no transaction"):

@@ -56,6 +56,18 @@ function testDriver(schema: string, connect: () => Promise<Connection>): void {
     assert.deepEqual(await next.run(`SELECT v FROM ${schema}.t ORDER BY v`), [{ v: 7 }, { v: 9 }]);
   });
 
+  test("confirm accepts only the admissions of the current transaction", async () => {
+    const { client, run } = await connect();
+    await run("BEGIN");
+    const earlier = await guard.admit(client, holder(9), "job");
+    await run("COMMIT");
+    await run("BEGIN");
+    const current = [await guard.admit(client, holder(9), "job"), await guard.admit(client, holder(9), "other")];
+    await assert.rejects(earlier.confirm(), { reason: "ADMISSION_LOST" });
+    for (const admission of current) await admission.confirm();
+    await run("ROLLBACK");
+  });
+
   test("errorFrom converts the driver's errors", async () => {
     const { run } = await connect();
     const lock = 'é "is stale"\n\\';

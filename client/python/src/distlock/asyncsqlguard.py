@@ -8,7 +8,7 @@ from typing import Any, AsyncIterator, Awaitable, TypeVar, Union
 from .connections import IDLE, is_asynchronous, no_transaction, require_commit, transaction_status
 from .errors import InvalidError
 from .guard import Holder, valid_pass
-from .sqlguard import BasePostgresGuard, Query, Rows, Steps, admission_lost, can_retry, can_retry_admission, is_admitted
+from .sqlguard import BasePostgresGuard, Query, Rows, Steps, admission_lost, can_retry, can_retry_admission, decoded, is_admitted
 from .sqlstate import converted_errors, sqlstate
 
 T = TypeVar("T")
@@ -134,7 +134,7 @@ class _Psycopg:
     async def rows(self, query: Query) -> Rows:
         async with self._connection.cursor(row_factory=sys.modules["psycopg.rows"].tuple_row) as cursor:
             await cursor.execute(query.text(), query.args)
-            return list(await cursor.fetchall())
+            return [decoded(row) for row in await cursor.fetchall()]
 
     async def close(self) -> None:
         await self._connection.close()

@@ -12,7 +12,7 @@ import pathlib
 import re
 import secrets
 import sys
-from typing import Any, Callable, Generator, Iterator, List, NamedTuple, Sequence, Tuple, TypeVar
+from typing import Any, Callable, Generator, Iterable, Iterator, List, NamedTuple, Sequence, Tuple, TypeVar
 
 from .connections import IDLE, IN_TRANSACTION, autocommit_mode, is_asynchronous, no_transaction, psycopg_connection, require_commit, transaction_status
 from .errors import DistlockError, InvalidError
@@ -96,7 +96,7 @@ class BasePostgresGuard:
             ids = " ".join(_hex(p.id) for p in passes)
             rows = yield _query("admit", self._signature, ids, names, floors, number, **self._names)
             if rows[0][0] != "installed":
-                return rows[0][0] or ""
+                return str(rows[0][0])
             self._has_functions = True
         tokens = " ".join(str(p.token) for p in passes)
         try:
@@ -105,7 +105,7 @@ class BasePostgresGuard:
             if sqlstate(e) == _UNDEFINED_FUNCTION:
                 self._has_functions = False
             raise
-        return rows[0][0] or ""
+        return str(rows[0][0])
 
 
 class PostgresGuard(BasePostgresGuard):
@@ -202,8 +202,8 @@ class Admission:
 
 def is_admitted(number: str) -> Steps[bool]:
     """Reports whether an admission belongs to the current transaction."""
-    rows = yield _query("confirm", number)
-    return bool(rows[0][0])
+    rows = yield _query("confirm")
+    return number in rows[0][0].split()
 
 
 def admission_lost() -> DistlockError:
@@ -308,10 +308,15 @@ def _rows(cursor: Any, query: Query) -> Rows:
         cursor.row_factory = psycopg.rows.tuple_row
     try:
         cursor.execute(query.text(), query.args)
-        return [tuple(row.values()) if isinstance(row, dict) else tuple(row) for row in cursor.fetchall()]
+        return [decoded(row.values() if isinstance(row, dict) else row) for row in cursor.fetchall()]
     finally:
         if factory:
             cursor.row_factory = factory
+
+
+def decoded(row: Iterable[Any]) -> Tuple[Any, ...]:
+    """Returns a row with its text as str. psycopg returns bytes if the encoding is SQL_ASCII."""
+    return tuple(value.decode(errors="replace") if isinstance(value, bytes) else value for value in row)
 
 
 def sorted_passes(lock: Holder, resources: Sequence[str]) -> List[ResourcePass]:

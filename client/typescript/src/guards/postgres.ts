@@ -104,7 +104,7 @@ export class PostgresGuard {
       .sort((a, b) => a.id.compare(b.id));
     const number = randomBytes(8).toString("hex");
     const confirm = async (): Promise<void> => {
-      if (Number(await query(confirmSql, number)) > 0) return;
+      if (String(await query(confirmSql)).split(" ").includes(number)) return;
       throw new DistlockError("the pass was not admitted in the current transaction; call admit after BEGIN, and confirm before COMMIT", "ADMISSION_LOST");
     };
     return async () => {

@@ -295,16 +295,41 @@ func TestSuccessorSeesPreviousHoldersWrites(t *testing.T) {
 // TestRejectedGuardKeepsNoLock covers a stale holder that freezes before it rolls back.
 func TestRejectedGuardKeepsNoLock(t *testing.T) {
 	t.Parallel()
+	for name, passes := range map[string]map[string]fence.Pass{"one pass": {"job": pass(6)}, "three passes": {"a": pass(6), "job": pass(6), "z": pass(6)}} {
+		t.Run(name, func(t *testing.T) {
+			f := newFenced(t, postgresServer.get(t).DSN)
+			f.must(f.connect(""), admit7)
+			tx, err := f.db.BeginTx(t.Context(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := f.guard.AdmitAll(t.Context(), tx, passes); !isStale(err, 6, 7) {
+				t.Fatalf("AdmitAll = %v, want token 6 to be stale", err)
+			}
+			f.expect(f.connect(""), "SET lock_timeout = '1ms'; "+admit7+"; SELECT $s.distlock_admit('a', 1, 1), $s.distlock_admit('z', 1, 1)", "ok")
+			if _, err := tx.ExecContext(t.Context(), f.expand(insert)); !errors.Is(sqlfence.ErrorFrom(err), sqlfence.ErrNoPass) {
+				t.Errorf("write after the rejection: %v, want ErrNoPass", err)
+			}
+		})
+	}
+}
+
+// TestSuccessorEndsFrozenGuard freezes a guard in its first write to a resource, and in a later one, which takes the fast path.
+func TestSuccessorEndsFrozenGuard(t *testing.T) {
+	t.Parallel()
 	f := newFenced(t, postgresServer.get(t).DSN)
-	f.must(f.connect(""), admit7)
-	tx, err := f.db.BeginTx(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
+	for _, token := range []fence.Token{6, 8} {
+		err := f.guard.Write(t.Context(), "job", pass(token), func(tx *sql.Tx) error {
+			if _, err := tx.ExecContext(t.Context(), f.expand(insert)); err != nil {
+				t.Fatal(err)
+			}
+			f.must(f.connect(""), fmt.Sprintf("SET lock_timeout = '1min'; SELECT $s.distlock_admit('job', %d, %[1]d)", token+1))
+			return nil
+		})
+		if !errors.Is(err, sqlfence.ErrAdmissionLost) {
+			t.Errorf("frozen write with token %d: %v, want ErrAdmissionLost", token, err)
+		}
 	}
-	if _, err := f.guard.AdmitAll(t.Context(), tx, map[string]fence.Pass{"a": pass(6), "job": pass(6), "z": pass(6)}); !isStale(err, 6, 7) {
-		t.Fatalf("AdmitAll = %v, want token 6 to be stale", err)
-	}
-	f.expect(f.connect(""), "SET lock_timeout = '1ms'; "+admit7+"; SELECT $s.distlock_admit('a', 1, 1), $s.distlock_admit('z', 1, 1)", "ok")
 }
 
 func TestFunctionsNeedNoPrivilegeAndIgnoreSearchPath(t *testing.T) {

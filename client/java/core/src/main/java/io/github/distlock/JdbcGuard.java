@@ -174,7 +174,7 @@ public final class JdbcGuard {
             i++;
         }
         return () -> {
-            if (query(connection, confirm, number).equals("0")) {
+            if (!List.of(query(connection, confirm).split(" ")).contains(number)) {
                 throw new SQLException("the admitted transaction has ended; do not commit or roll back between admit and confirm");
             }
         };

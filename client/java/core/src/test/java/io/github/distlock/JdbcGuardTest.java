@@ -23,11 +23,12 @@ class JdbcGuardTest {
 
     private final List<String> statements = new ArrayList<>();
     private final JdbcGuard guard = JdbcGuard.postgresql();
+    private String lastArgument = "";
 
     @Test
     void statementsAreThoseOfTheOtherLanguages() throws Exception {
         statements.add(guard.schema());
-        guard.admit(connection("installed", "5", "1"), PASS).confirm();
+        guard.admit(connection("installed", "5", "{number}"), PASS).confirm();
         List<String> shared = new ArrayList<>();
         for (String name : List.of("schema", "admit", "guard", "confirm")) {
             String sql = Files.readString(Path.of("../../../fence/sqlfence/postgresql_" + name + ".sql")).strip();
@@ -46,6 +47,14 @@ class JdbcGuardTest {
         assertEquals(8, assertThrows(StalePassException.class, () -> guard.admit(connection("8"), PASS)).stored());
         assertThrows(SQLException.class, () -> guard.admit(connection("4"), PASS));
         assertThrows(SQLException.class, () -> guard.admit(connection((String) null), PASS));
+    }
+
+    @Test
+    void confirmLooksForItsOwnNumber() throws Exception {
+        guard.admit(connection("5", "1 {number} 2"), PASS).confirm();
+        for (String admissions : List.of("", "1 2", "{number}0")) {
+            assertThrows(SQLException.class, guard.admit(connection("5", admissions), PASS)::confirm);
+        }
     }
 
     @Test
@@ -83,7 +92,7 @@ class JdbcGuardTest {
         assertThrows(IllegalArgumentException.class, () -> guard.admit(connection("5"), List.of()));
     }
 
-    /** Returns a connection that records its statements, and answers them with the results in order. */
+    /** Returns a connection that records its statements, and answers them with the results in order. {number} is the last admission's. */
     private Connection connection(String... results) {
         return (Connection) fake(Connection.class, Arrays.asList(results).iterator());
     }
@@ -97,7 +106,14 @@ class JdbcGuardTest {
             case "executeQuery" -> fake(ResultSet.class, results);
             case "getAutoCommit" -> false;
             case "next" -> true;
-            case "getString" -> results.next();
+            case "setString" -> {
+                lastArgument = (String) args[1];
+                yield null;
+            }
+            case "getString" -> {
+                String result = results.next();
+                yield result == null ? null : result.replace("{number}", lastArgument);
+            }
             default -> null;
         });
     }
