@@ -41,7 +41,8 @@ func (e exclusionError) Is(target error) bool { return target == lease.ErrLogFai
 type RemovedError struct{ NodeID, ClusterID string }
 
 func (e *RemovedError) Error() string {
-	return fmt.Sprintf("member %s was removed from cluster %s: to add it again, start it with an empty data directory and --join", e.NodeID, e.ClusterID)
+	return fmt.Sprintf("member %s was removed from cluster %s: to add it again, start it with an empty data directory and --join instead of --initial-cluster",
+		e.NodeID, e.ClusterID)
 }
 
 // CopyError indicates that other members have seen a different start of this node. This process

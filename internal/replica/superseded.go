@@ -168,7 +168,10 @@ func (s *successor) supersededError(d *directory) error {
 
 // rejoinAdvice explains how this node can rejoin the successor's cluster.
 func (s *successor) rejoinAdvice(d *directory) (advice string) {
-	const empty, renamed = "start it with an empty directory and --join", "start it with an empty directory, --join and another --node-id"
+	const (
+		empty   = "start it with an empty directory and --join instead of --initial-cluster"
+		renamed = "start it with an empty directory, another --node-id, and --join instead of --initial-cluster"
+	)
 	name := d.identity().NodeID
 	switch aside, was := findMovedAside(d.path, s.ClusterID); {
 	case s.Known == "": // this node was removed there

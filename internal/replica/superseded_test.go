@@ -190,7 +190,7 @@ func testSupersededByNewLeader(t *testing.T, name, advice string) {
 // TestRecoveredMemberFindsNewMembers covers an old cluster whose leader joined after the
 // mistakenly recovered member was removed.
 func TestRecoveredMemberFindsNewMembers(t *testing.T) {
-	testSupersededByNewLeader(t, "n4", "start it with an empty directory and --join")
+	testSupersededByNewLeader(t, "n4", "start it with an empty directory and --join instead of --initial-cluster")
 }
 
 // TestRecoveredMemberFindsItsReplacement covers an old cluster whose leader replaced the
@@ -218,7 +218,7 @@ func TestRejoinAdviceKeepsReplacement(t *testing.T) {
 				t.Errorf("start returned %v", err)
 			}
 		}
-		says("to keep the other, start it with an empty directory, --join and another --node-id")
+		says("to keep the other, start it with an empty directory, another --node-id, and --join instead of --initial-cluster")
 		aside, err := filepath.Glob(filepath.Join(cfg.Dir, datadir.Aside+"*"))
 		if err != nil || len(aside) != 1 {
 			t.Fatal(aside, err)

@@ -63,7 +63,7 @@ func (*CorruptError) Permanent() {}
 
 // StartAnew returns the instructions for replacing a member whose directory is lost.
 func StartAnew(name string) string {
-	return fmt.Sprintf("run distlock cluster remove %s, then start it with an empty directory and --join "+
+	return fmt.Sprintf("run distlock cluster remove %s, then start it with an empty directory and --join instead of --initial-cluster "+
 		"(this requires a leader: if most members are permanently lost, first run distlock cluster recover on a surviving one)", name)
 }
 
