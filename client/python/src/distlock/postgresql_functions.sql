@@ -29,26 +29,26 @@ END IF;
 
 CREATE OR REPLACE FUNCTION {schema}.distlock_version() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 1';
 
--- Internal. Returns the key of a resource's advisory lock.
-CREATE OR REPLACE FUNCTION {schema}.distlock_key(resource bytea) RETURNS bigint LANGUAGE sql STABLE AS $$
-  SELECT hashtextextended(encode(resource, 'hex'), '{table}'::regclass::oid::bigint)
-$$;
+-- Internal. Returns the key of a resource's advisory lock. The names in a RETURN body are resolved when it is created.
+CREATE OR REPLACE FUNCTION {schema}.distlock_key(resource bytea) RETURNS bigint LANGUAGE sql STABLE
+  RETURN hashtextextended(encode(resource, 'hex'), '{table}'::regclass::oid::bigint);
 
 -- Internal. Returns what an admitted transaction adds to the setting distlock.admitted. It includes the
 -- transaction's ID, so a value that stays in a pooled connection admits nobody.
-CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE AS $$
-  SELECT '<' || pg_current_xact_id()::text || ' ' || key::text || '>'
-$$;
+CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE
+  RETURN '<' || pg_current_xact_id()::text || ' ' || key::text || '>';
 
 -- Internal. Lets the transaction write to the tables that a resource's lock protects.
-CREATE OR REPLACE FUNCTION {schema}.distlock_add_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE AS $$
-  SELECT set_config('distlock.admitted', concat(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)), true)
-$$;
+CREATE OR REPLACE FUNCTION {schema}.distlock_add_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE
+  RETURN set_config('distlock.admitted', concat(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)), true);
+
+-- Internal. Records a guard's admission number for its confirm statement.
+CREATE OR REPLACE FUNCTION {schema}.distlock_add_admission(admission text) RETURNS text LANGUAGE sql VOLATILE
+  RETURN set_config('distlock.admissions', concat_ws(' ', current_setting('distlock.admissions', true), admission), true);
 
 -- Internal. Takes the two locks that show a token to distlock_wait. One alone could be mistaken for another lock.
-CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint) RETURNS text LANGUAGE sql VOLATILE AS $$
-  SELECT pg_advisory_xact_lock_shared(key # token)::text || pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token)::text
-$$;
+CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint) RETURNS text LANGUAGE sql VOLATILE
+  RETURN pg_advisory_xact_lock_shared(key # token)::text || pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token)::text;
 
 -- Internal. Waits for a resource's advisory lock. Every half second, it ends the sessions whose token for that
 -- resource is below pass_floor. While it ends none, the interval grows, which lets deadlock detection run.
@@ -192,43 +192,59 @@ BEGIN
   RETURN stored;
 END $$;
 
--- Admits the passes of a client library's guard, exclusively, and returns the stored floors. The type of the first
--- argument names the table. The lists are separated by spaces. If a pass is stale, it keeps no lock.
-CREATE OR REPLACE FUNCTION {schema}.distlock_guard(floors_table {table}, name_list text, token_list text, floor_list text, admission text)
+-- Internal. Does the work of distlock_guard for any number of passes. If one is stale, it undoes all of it.
+CREATE OR REPLACE FUNCTION {schema}.distlock_lock_all(name_list text, token_list text, floor_list text, admission text)
 RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  key bigint;
-  stored bigint;
-  names bytea[];
-  tokens bigint[];
-  floors bigint[];
-  unused text;
+  names bytea[] := string_to_array(name_list, ' ')::bytea[];
+  tokens bigint[] := string_to_array(token_list, ' ')::bigint[];
+  floors bigint[] := string_to_array(floor_list, ' ')::bigint[];
 BEGIN
-  unused := set_config('distlock.admissions', concat_ws(' ', current_setting('distlock.admissions', true), admission), true);
-  -- The fast path admits one valid pass to a known resource that nobody is writing. The loop decides all other cases.
-  IF strpos(name_list, ' ') = 0 AND current_setting('transaction_isolation') = 'read committed' THEN
-    key := {schema}.distlock_key(name_list::bytea);
-    unused := {schema}.distlock_show_token(key, token_list::bigint);
-    IF pg_try_advisory_xact_lock(key) THEN
-      UPDATE {table} AS f SET floor = greatest(f.floor, floor_list::bigint) WHERE f.id = sha256(name_list::bytea) RETURNING f.floor INTO stored;
-    END IF;
-    IF stored BETWEEN floor_list::bigint AND token_list::bigint THEN
-      unused := {schema}.distlock_add_mark(key);
-      RETURN stored;
-    END IF;
-  END IF;
-  names := string_to_array(name_list, ' ')::bytea[];
-  tokens := string_to_array(token_list, ' ')::bigint[];
-  floors := string_to_array(floor_list, ' ')::bigint[];
   FOR i IN 1 .. cardinality(names) LOOP
     floors[i] := {schema}.distlock_lock(names[i], tokens[i], floors[i], true);
     IF floors[i] > tokens[i] THEN
       RAISE SQLSTATE 'DL001';
     END IF;
   END LOOP;
+  PERFORM {schema}.distlock_add_admission(admission);
   RETURN array_to_string(floors, ' ');
 EXCEPTION WHEN SQLSTATE 'DL001' THEN
   RETURN array_to_string(floors, ' ');
+END $$;
+
+-- Admits the passes of a client library's guard, exclusively, and returns the stored floors. The type of the first
+-- argument names the table. The lists are separated by spaces. A pass that is already stale locks out nobody.
+--
+-- This is a fast path for one valid pass to a known resource that nobody is writing. Setting search_path would
+-- slow it down, so it qualifies every name, and calls only functions that do not depend on the caller's path.
+CREATE OR REPLACE FUNCTION {schema}.distlock_guard(floors_table {table}, name_list text, token_list text, floor_list text, admission text)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  name pg_catalog.bytea;
+  token bigint;
+  pass_floor bigint;
+  key bigint;
+  stored bigint;
+  unused pg_catalog.text;
+BEGIN
+  IF pg_catalog.strpos(name_list, ' ') OPERATOR(pg_catalog.=) 0
+    AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed' THEN
+    name := name_list;
+    token := token_list;
+    pass_floor := floor_list;
+    key := {schema}.distlock_key(name);
+    unused := {schema}.distlock_show_token(key, token);
+    UPDATE {table} AS f SET floor = greatest(f.floor, pass_floor)
+      WHERE f.id OPERATOR(pg_catalog.=) pg_catalog.sha256(name)
+        AND CASE WHEN f.floor OPERATOR(pg_catalog.<=) token THEN pg_catalog.pg_try_advisory_xact_lock(key) END
+      RETURNING f.floor INTO stored;
+    IF stored OPERATOR(pg_catalog.>=) pass_floor AND stored OPERATOR(pg_catalog.<=) token THEN
+      unused := {schema}.distlock_add_mark(key);
+      unused := {schema}.distlock_add_admission(admission);
+      RETURN stored;
+    END IF;
+  END IF;
+  RETURN {schema}.distlock_lock_all(name_list, token_list, floor_list, admission);
 END $$;
 
 -- Internal. The trigger of a protected table. Its argument is the lock's name.

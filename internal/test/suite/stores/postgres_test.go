@@ -298,7 +298,8 @@ func TestRejectedGuardKeepsNoLock(t *testing.T) {
 	for name, passes := range map[string]map[string]fence.Pass{"one pass": {"job": pass(6)}, "three passes": {"a": pass(6), "job": pass(6), "z": pass(6)}} {
 		t.Run(name, func(t *testing.T) {
 			f := newFenced(t, postgresServer.get(t).DSN)
-			f.must(f.connect(""), admit7)
+			// A small analyzed table is scanned in full, so the guard also sees a row whose floor is below its token.
+			f.must(f.connect(""), "SELECT $s.distlock_admit('a', 1, 1); "+admit7+"; ANALYZE $s.distlock_fence")
 			tx, err := f.db.BeginTx(t.Context(), nil)
 			if err != nil {
 				t.Fatal(err)
@@ -311,6 +312,27 @@ func TestRejectedGuardKeepsNoLock(t *testing.T) {
 				t.Errorf("write after the rejection: %v, want ErrNoPass", err)
 			}
 		})
+	}
+}
+
+// TestPassBecomesStaleWhileGuardWaits raises the floor as a guard without the functions does, which locks only the row.
+func TestPassBecomesStaleWhileGuardWaits(t *testing.T) {
+	t.Parallel()
+	f := newFenced(t, postgresServer.get(t).DSN)
+	successor, observer := f.connect(""), f.connect("")
+	f.must(successor, admit7)
+	f.must(successor, "BEGIN; UPDATE $s.distlock_fence SET floor = 8")
+	written := make(chan error, 1)
+	go func() { written <- f.write(t.Context(), "job", pass(7)) }()
+	isBlocked := fmt.Sprintf("SELECT 1 / count(*) FROM pg_stat_activity WHERE %d = ANY (pg_blocking_pids(pid))", successor.PID())
+	for f.try(observer, isBlocked) != "ok" {
+		if len(written) > 0 {
+			t.Fatalf("the guard did not wait, and returned %v", <-written)
+		}
+	}
+	f.must(successor, "COMMIT")
+	if err := <-written; !isStale(err, 7, 8) {
+		t.Errorf("write = %v, want token 7 to be stale", err)
 	}
 }
 
@@ -332,6 +354,22 @@ func TestSuccessorEndsFrozenGuard(t *testing.T) {
 	}
 }
 
+// failingOverloads hides built-in operators and functions behind ones that fail, in the first schema of the search path.
+const failingOverloads = `DO $$
+DECLARE
+  body text := 'RETURNS boolean LANGUAGE plpgsql AS $body$ BEGIN RAISE division_by_zero; END $body$';
+  op text[];
+  signature text;
+BEGIN
+  FOREACH op SLICE 1 IN ARRAY '{{=,int}, {=,text}, {=,bytea}, {<=,bigint}, {>=,bigint}, {#,bigint}, {||,text}}'::text[] LOOP
+    EXECUTE format('CREATE OR REPLACE FUNCTION fail(%s, %s) %s', op[2], op[2], body);
+    EXECUTE format('CREATE OPERATOR %s (FUNCTION = fail, LEFTARG = %s, RIGHTARG = %s)', op[1], op[2], op[2]);
+  END LOOP;
+  FOREACH signature IN ARRAY ARRAY['current_setting(text)', 'set_config(text, text, boolean)', 'pg_try_advisory_xact_lock(bigint)'] LOOP
+    EXECUTE format('CREATE FUNCTION %s %s', signature, body);
+  END LOOP;
+END $$`
+
 func TestFunctionsNeedNoPrivilegeAndIgnoreSearchPath(t *testing.T) {
 	t.Parallel()
 	admin := newFenced(t, postgresServer.get(t).DSN)
@@ -347,7 +385,7 @@ func TestFunctionsNeedNoPrivilegeAndIgnoreSearchPath(t *testing.T) {
 CREATE OR REPLACE FUNCTION strpos(text, text) RETURNS int LANGUAGE sql AS 'SELECT 1';
 CREATE OR REPLACE FUNCTION sha256(bytea) RETURNS bytea LANGUAGE sql AS 'SELECT $1';
 CREATE TEMPORARY TABLE distlock_fence (id bytea PRIMARY KEY, resource bytea, floor bigint);`)
-	if _, err := f.db.ExecContext(t.Context(), trap); err != nil {
+	if _, err := f.db.ExecContext(t.Context(), trap+failingOverloads); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -361,6 +399,11 @@ CREATE TEMPORARY TABLE distlock_fence (id bytea PRIMARY KEY, resource bytea, flo
 		t.Fatal(err)
 	}
 	f.expect(f.connect(""), admit7, "DL001")
+
+	// A later write takes the fast path, which does not set search_path.
+	if err := f.write(t.Context(), "job", pass(8)); err != nil {
+		t.Errorf("write with overloads in the search path: %v", err)
+	}
 
 	// A superuser's session cannot be ended, so the successor waits.
 	superuser := admin.connect("")
