@@ -33,15 +33,28 @@ const (
 type member struct {
 	process
 	state runState
+	// A process that has not fully stopped is stopping if SIGSTOP is pending, or has stopped one of its threads. SIGCONT undoes both.
+	isStopping bool
 	// A nested run's guard keeps running, and pauses its own descendants when asked to. Only it knows whether they may continue.
 	isGuard, isUnderGuard bool
 }
 
+// isHeld reports whether SIGSTOP has taken effect, or is certain to.
+func (m member) isHeld() bool { return m.state == stopped || m.isStopping }
+
+// continuedSince reports whether the member has received SIGCONT since an earlier pass found it as before.
+func (m member) continuedSince(before member) bool {
+	if before.state == stopped {
+		return m.state != stopped
+	}
+	return before.isStopping && !m.isHeld()
+}
+
 // pause is the guard's state from the first SIGSTOP until the command continues.
 type pause struct {
-	until      time.Duration    // when the command is killed; see bootNow
-	states     map[int]runState // by PID, as the last pass found them
-	wasStopped map[int]bool     // by PID: stopped by somebody else before the pause
+	until      time.Duration  // when the command is killed; see bootNow
+	last       map[int]member // by PID, as the last pass found them
+	wasStopped map[int]bool   // by PID: stopped by somebody else before the pause
 	passes     int
 	nextPass   time.Duration // the delay before the next pass
 	isComplete bool          // all descendants have stopped
@@ -104,20 +117,22 @@ func (g *guard) checkPause() {
 // and that none has changed since the last pass, so none can have a child that this pass missed.
 func (g *guard) stopMembers() (isQuiet, wasContinued bool) {
 	z, members := g.pause, g.members()
-	states := make(map[int]runState, len(members))
+	found := make(map[int]member, len(members))
 	isQuiet = z.passes > 0
+	allHeld := true
 	for _, m := range members {
-		before := z.states[m.pid]
-		states[m.pid] = m.state
-		if m.state == running || m.state != before {
+		before := z.last[m.pid]
+		found[m.pid] = m
+		if m.state == running || m.state != before.state {
 			isQuiet = false
 		}
-		if z.isComplete && before == stopped && m.state != stopped && !m.isUnderGuard {
+		if z.isComplete && m.continuedSince(before) && !m.isUnderGuard {
 			wasContinued = true
 		}
+		allHeld = allHeld && m.isHeld()
 	}
-	z.states = states
-	if !isQuiet {
+	z.last = found
+	if !isQuiet || !allHeld {
 		g.signalMembers(members, stopSignal)
 	}
 	return isQuiet, wasContinued

@@ -4,6 +4,8 @@ package supervise
 
 import (
 	"bytes"
+	"cmp"
+	"fmt"
 	"os"
 	"os/signal"
 	"strconv"
@@ -35,6 +37,7 @@ func (*guard) members() []member {
 		m := member{process: p, state: stopped, isGuard: p.runsGuard(), isUnderGuard: guarded[p.parent]}
 		if !m.isGuard {
 			m.state = p.runState()
+			m.isStopping = m.state != stopped && p.isStopping()
 		}
 		guarded[p.pid] = m.isGuard || m.isUnderGuard
 		members = append(members, m)
@@ -52,29 +55,45 @@ func (p process) runsGuard() bool {
 	return len(args) > 1 && args[1] == guardCommand
 }
 
-// runState returns the state of the most active thread. A process that cannot be read counts as running.
-func (p process) runState() runState {
+// threadStates returns the state letter of each thread, as in proc_pid_stat(5), with '?' for one that cannot be read.
+func (p process) threadStates() string {
 	dir := "/proc/" + strconv.Itoa(p.pid) + "/task/"
-	threads, err := os.ReadDir(dir)
-	if err != nil {
-		return running
-	}
-	state := stopped
+	threads, _ := os.ReadDir(dir)
+	var states []byte
 	for _, thread := range threads {
 		stat, _ := os.ReadFile(dir + thread.Name() + "/stat")
-		at := bytes.LastIndexByte(stat, ')') + 2
-		if at >= len(stat) {
-			return running
-		}
-		switch stat[at] {
-		case 'T', 't', 'Z', 'X':
-		case 'D': // for example after vfork, until its stopped child execs
-			state = blocked
-		default:
-			return running
+		if at := bytes.LastIndexByte(stat, ')') + 2; at < len(stat) {
+			states = append(states, stat[at])
+		} else {
+			states = append(states, '?')
 		}
 	}
-	return state
+	return cmp.Or(string(states), "?")
+}
+
+// runState returns the state of the most active thread. A process that cannot be read counts as running.
+func (p process) runState() runState {
+	states := p.threadStates()
+	switch {
+	case strings.Trim(states, "TtZX") == "":
+		return stopped
+	case strings.Trim(states, "TtZXD") == "": // for example after vfork, until its stopped child execs
+		return blocked
+	}
+	return running
+}
+
+// isStopping reports whether SIGSTOP is pending or has stopped a thread, or the process has just exited. The kernel
+// takes the signal and stops the thread in one step, so reading them in this order cannot miss both.
+func (p process) isStopping() bool {
+	status, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/status")
+	_, mask, _ := strings.Cut(string(status), "\nShdPnd:")
+	var pending uint64
+	if _, err := fmt.Sscanf(mask, "%x", &pending); err == nil && pending&bit(syscall.SIGSTOP) != 0 {
+		return true
+	}
+	states := p.threadStates()
+	return strings.ContainsAny(states, "Tt") || strings.Trim(states, "ZX?") == ""
 }
 
 // signalMembers sends each member the signal that choose returns, unless that is 0.

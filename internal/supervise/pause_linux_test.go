@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -87,9 +88,9 @@ func (s *pausedScript) expect(messages ...string) {
 
 func (s *pausedScript) expectNoneRunning() {
 	s.Helper()
-	for _, p := range descendants() {
-		if p.runState() == running {
-			s.Fatalf("%s is running during the pause", p)
+	for _, m := range new(guard).members() {
+		if m.state == running && !m.isStopping { // a blocked process runs in the kernel before it stops
+			s.Fatalf("%s is running during the pause", m.process)
 		}
 	}
 }
@@ -141,6 +142,55 @@ func TestContinuedProcessEndsPause(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByGuard)
+}
+
+// blockedEnv makes the test binary leave an orphan that is blocked in the kernel, and print its PID.
+const blockedEnv = "DISTLOCK_TEST_BLOCKED"
+
+func init() {
+	if os.Getenv(blockedEnv) == "" {
+		return
+	}
+	orphan := process{pid: forkBlocked()}
+	for orphan.runState() != blocked {
+		runtime.Gosched()
+	}
+	fmt.Println(orphan.pid)
+	os.Exit(0)
+}
+
+// forkBlocked forks a process that waits in vfork for a child that never exits. Neither may enter the Go runtime.
+//
+//go:nosplit
+//go:norace
+func forkBlocked() int {
+	if pid, _, _ := syscall.RawSyscall(syscall.SYS_CLONE, uintptr(syscall.SIGCHLD), 0, 0); pid != 0 {
+		return int(pid)
+	}
+	_, _, _ = syscall.RawSyscall(syscall.SYS_CLONE, syscall.CLONE_VFORK|uintptr(syscall.SIGCHLD), 0, 0)
+	for {
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_PPOLL, 0, 0, 0, 0, 0, 0)
+	}
+}
+
+// TestBlockedProcess covers a process that cannot stop yet, like one that waits for a disk. SIGCONT cancels its
+// pending SIGSTOP without changing its state.
+func TestBlockedProcess(t *testing.T) {
+	script := fmt.Sprintf("%s=1 /proc/%d/exe; exec sleep 1000", blockedEnv, os.Getpid())
+	t.Run("renewed", func(t *testing.T) {
+		s := pauseScript(t, time.Hour, script)
+		s.expect("paused")
+		s.send("deadline %d", bootNow()+time.Hour)
+		s.expect("resumed")
+	})
+	t.Run("continued", func(t *testing.T) {
+		s := pauseScript(t, time.Hour, script)
+		s.expect("paused")
+		if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+		s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByGuard)
+	})
 }
 
 // TestPausedProcessesDieWithoutRunning has a process group that the kernel would continue if its parent died first.
