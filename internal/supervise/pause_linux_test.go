@@ -29,6 +29,10 @@ type pausedScript struct {
 	pid      int // the first line of the script's output
 }
 
+// ownGroup keeps stopped processes out of the tests' process group. That group may be orphaned, and the kernel
+// would then send it SIGHUP and SIGCONT whenever another test's supervised command exits.
+var ownGroup = &syscall.SysProcAttr{Setpgid: true}
+
 // pauseScript starts the guard once the script has printed a PID.
 func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScript {
 	t.Helper()
@@ -46,7 +50,7 @@ func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScr
 	signal.Notify(exits, syscall.SIGCHLD)
 	g := &guard{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: maxPause, started: true, from: pipe(theirs[0])}
 	g.to = os.NewFile(uintptr(theirs[1]), "")
-	attr := &syscall.ProcAttr{Dir: s.dir, Env: os.Environ(), Files: stdio}
+	attr := &syscall.ProcAttr{Dir: s.dir, Env: os.Environ(), Files: stdio, Sys: ownGroup}
 	if g.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr); err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +216,7 @@ func TestPauseTimesOut(t *testing.T) {
 
 // TestSuspendedCommandIsNotPaused checks that a command that a shell could continue is terminated as usual.
 func TestSuspendedCommandIsNotPaused(t *testing.T) {
-	pid, err := syscall.ForkExec("/bin/sh", []string{"sh", "-c", "kill -STOP $$"}, &syscall.ProcAttr{})
+	pid, err := syscall.ForkExec("/bin/sh", []string{"sh", "-c", "kill -STOP $$"}, &syscall.ProcAttr{Sys: ownGroup})
 	if err != nil {
 		t.Fatal(err)
 	}

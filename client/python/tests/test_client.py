@@ -1263,7 +1263,8 @@ def relay(endpoint: str) -> Iterator[Tuple[str, Callable[[int], None]]]:
     A killed relay refuses connections, and a stopped one hangs.
     """
     command = [sys.executable, str(Path(__file__).with_name("relay.py")), *endpoint.split(":")]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+    # Use a new session, because the kernel sends SIGHUP to an orphaned group with a stopped process.
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
         assert process.stdout is not None
         try:
             yield f"127.0.0.1:{int(process.stdout.readline())}", process.send_signal

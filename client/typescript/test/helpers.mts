@@ -32,7 +32,10 @@ export interface Server {
 
 export async function serve(scope: Scope, ...flags: string[]): Promise<Server> {
   const storage = flags.includes("--data-dir") ? [] : ["--in-memory"];
-  const child = spawn(binary, ["serve", "--address", "127.0.0.1", "--port", "0", "--http-address", "127.0.0.1:0", ...storage, ...flags], { stdio: ["ignore", "ignore", "pipe"] });
+  // Tests stop cluster members, and the kernel sends SIGHUP to an orphaned process group with a stopped process.
+  const detached = flags.includes("--initial-cluster");
+  const args = ["serve", "--address", "127.0.0.1", "--port", "0", "--http-address", "127.0.0.1:0", ...storage, ...flags];
+  const child = spawn(binary, args, { stdio: ["ignore", "ignore", "pipe"], detached });
   const exited = once(child, "exit");
   const kill = async (): Promise<void> => void (child.kill("SIGKILL"), await exited);
   scope.after(kill);
