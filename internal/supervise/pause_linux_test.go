@@ -197,6 +197,41 @@ func TestBlockedProcess(t *testing.T) {
 	})
 }
 
+// TestBlockedProcessIsStoppedAgain sends SIGCONT before the pause is complete, when it does not end the pause.
+func TestBlockedProcessIsStoppedAgain(t *testing.T) {
+	if err := adoptOrphans(); err != nil {
+		t.Fatal(err)
+	}
+	to, output := outputFIFO(t)
+	script := fmt.Sprintf("exec setsid /proc/%d/exe >%s", os.Getpid(), to) // see ownGroup
+	parent := startChild(t, blockedEnv+"=1", "/bin/sh", "-c", script)
+	output.Scan()
+	killAndWait(parent)
+	g := &guard{}
+	defer func() {
+		g.kill()
+		for done := false; !done; {
+			g.reap()
+			done, _, _, _ = g.sweep()
+		}
+	}()
+	pid, err := strconv.Atoi(output.Text())
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.beginPause()
+	for isQuiet := false; !isQuiet; g.pause.passes++ {
+		isQuiet, _ = g.stopMembers()
+	}
+	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
+		t.Fatal(err)
+	}
+	g.stopMembers()
+	if orphan := (process{pid: pid}); !orphan.isStopping() {
+		t.Error("the guard did not repeat a SIGSTOP that was canceled")
+	}
+}
+
 // TestPausedProcessesDieWithoutRunning has a process group that the kernel would continue if its parent died first.
 func TestPausedProcessesDieWithoutRunning(t *testing.T) {
 	s := pauseScript(t, time.Hour, `setsid bash -c 'set -m; sh -c "trap \">ran\" HUP CONT; echo \$\$; while :; do :; done" &
