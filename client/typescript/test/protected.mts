@@ -56,8 +56,9 @@ function testDriver(schema: string, connect: () => Promise<Connection>): void {
     assert.deepEqual(await next.run(`SELECT v FROM ${schema}.t ORDER BY v`), [{ v: 7 }, { v: 9 }]);
   });
 
-  test("confirm accepts only the admissions of the current transaction", async () => {
+  test("confirm accepts only the admissions of the current transaction", async (t) => {
     const { client, run } = await connect();
+    t.after(() => run("ROLLBACK")); // an open transaction would block the later tests
     await run("BEGIN");
     const earlier = await guard.admit(client, holder(9), "job");
     await run("COMMIT");
@@ -65,7 +66,6 @@ function testDriver(schema: string, connect: () => Promise<Connection>): void {
     const current = [await guard.admit(client, holder(9), "job"), await guard.admit(client, holder(9), "other")];
     await assert.rejects(earlier.confirm(), { reason: "ADMISSION_LOST" });
     for (const admission of current) await admission.confirm();
-    await run("ROLLBACK");
   });
 
   test("errorFrom converts the driver's errors", async () => {
