@@ -344,7 +344,7 @@ func TestRetryInFlightKeepsOverdueWaiter(t *testing.T) {
 
 func TestLogFailureFailsAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -387,7 +387,7 @@ func TestLogFailureFailsAllCalls(t *testing.T) {
 
 func TestShutdownFailsAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		if _, err := r.acquireImplicit("a", time.Hour, 0, 0); err != nil {
 			t.Fatal(err)
 		}

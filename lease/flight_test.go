@@ -18,7 +18,7 @@ import (
 // further commands accumulate in the next one.
 func TestBatchesArePipelined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		defer r.stop()
 		inFlight := l.fill(r)
 		l.mu.Lock()
@@ -90,7 +90,7 @@ func TestSmallBatchWaitsForBatchInFlight(t *testing.T) {
 // leadership and rejects a batch before it reports the result of an earlier one.
 func TestLaterBatchRejectedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		defer r.stop()
 		l.holding(true, false)
 		first := background(func() (Hold, error) { return r.acquireImplicit("a", time.Hour, 0, 1) })
@@ -125,7 +125,7 @@ func TestBoundsCountBatchesInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
 		l := newScript(store)
-		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Store: store, Log: l, Bounds: Bounds{MaxLeases: maxFlights + 1}})
+		r := startWith(t, Config{Clock: clockwork.NewRealClock(), Store: store, Log: l, Overlap: 1, Bounds: Bounds{MaxLeases: maxFlights + 1}})
 		defer r.stop()
 		l.fill(r)
 		first, second := l.nextBatch(), l.nextBatch()
@@ -175,7 +175,7 @@ func TestSlowExpiryDoesNotDelayNextOne(t *testing.T) {
 // an uncommitted release that will grant it.
 func startWithReleaseInFlight(t *testing.T) (r *rig, l *script, released <-chan callResult[struct{}], waiter <-chan callResult[Hold]) {
 	t.Helper()
-	r, l = startScript(t)
+	r, l = startPipelined(t)
 	holder, err := r.acquireImplicit("a", time.Hour, 0, 0)
 	if err != nil {
 		t.Fatal(err)

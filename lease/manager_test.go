@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -42,9 +41,8 @@ func start(t *testing.T, store *Store, log Log) *rig {
 	return startWith(t, Config{Clock: clockwork.NewRealClock(), Log: log, Store: store})
 }
 
-// startWith starts a manager. Overlap defaults to 1, so that small batches are pipelined too.
+// startWith starts a manager.
 func startWith(t *testing.T, cfg Config) *rig {
-	cfg.Overlap = cmp.Or(cfg.Overlap, 1)
 	m, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -162,7 +162,7 @@ func TestRenewalWaitsForMarkToClear(t *testing.T) {
 // acknowledge more time than the mark records.
 func TestNoMarkWhileBatchIsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		defer r.stop()
 		g, err := r.acquireImplicit("a", 10*time.Second, 0, 1)
 		if err != nil {

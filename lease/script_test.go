@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jonboulle/clockwork"
+
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -38,6 +40,13 @@ func startScript(t *testing.T) (*rig, *script) {
 	store := NewStore(0)
 	l := newScript(store)
 	return start(t, store, l), l
+}
+
+// startPipelined is startScript for tests of overlapping batches: one command is enough for another batch.
+func startPipelined(t *testing.T) (*rig, *script) {
+	store := NewStore(0)
+	l := newScript(store)
+	return startWith(t, Config{Clock: clockwork.NewRealClock(), Store: store, Log: l, Overlap: 1}), l
 }
 
 func (l *script) Propose(b machine.Batch, done func(machine.Outcome, error)) {
@@ -119,7 +128,7 @@ func (l *script) holding(batches, confirms bool) {
 	l.mu.Unlock()
 }
 
-// fill holds the maximum number of batches in flight, with one grant each.
+// fill holds the maximum number of batches in flight, with one grant each. It needs startPipelined.
 func (l *script) fill(r *rig) (list []<-chan callResult[Hold]) {
 	l.holding(true, true)
 	for i := range maxFlights {
