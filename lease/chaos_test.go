@@ -139,6 +139,7 @@ func chaos(t *testing.T, seed uint64) {
 	at := r.loop
 	kept := map[string]int{
 		"parked": len(at.waiting.parked), "bounds": len(at.waiting.byTimer), "ending": len(at.waiting.timedOut), "newest": len(at.waiting.newest),
+		"marks":  len(at.marks.leases),
 		"leases": len(at.leases), "lossy": len(at.expiry.lossy), "delays": len(at.expiry.delays) + len(r.deadlines.at), "recalls": len(at.recalls.byToken) + len(at.recalls.byLease), "due": len(at.expiry.due),
 	}
 	for what, n := range kept {

@@ -25,6 +25,7 @@ func (l *loop) handleEvent(e *Event, now time.Duration) {
 			l.observeGroups(e)
 		}
 		if e.Own {
+			delete(l.marks.leases, e.Lease) // the machine has removed the mark
 			l.armLease(e.Lease, time.Duration(e.TTL), now)
 		}
 		if atMost := e.Options.HoldLimit(); atMost > 0 {
@@ -59,6 +60,7 @@ func (l *loop) leaseEnded(e *Event, now time.Duration) {
 		}
 		l.wheel.disarm(t)
 		delete(l.leases, e.Lease)
+		delete(l.marks.leases, e.Lease)
 	}
 	delete(l.expiry.lossy, e.Lease)
 	if e.Cause != machine.EndReleased {

@@ -79,8 +79,9 @@ func (l *loop) extendLease(t *timer, from time.Duration) bool {
 		return false
 	}
 	// Only the deadline changes. The wheel re-arms the timer at the old deadline.
-	if t.deadline = max(t.deadline, saturatingAdd(from, t.span)); !t.marked() || l.noMarks() { // the log has rejected any mark
-		t.marks = 0
+	t.deadline, t.marks = max(t.deadline, saturatingAdd(from, t.span)), 0
+	if l.noMarks() { // the log has rejected any mark
+		delete(l.marks.leases, ID(t.id))
 	}
 	return true
 }

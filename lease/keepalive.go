@@ -93,7 +93,7 @@ func (k *keepAliveTask) clearMarks(l *loop) bool {
 	}
 	var marked []ID
 	renew := func(id ID) {
-		if t := l.leases[id]; t != nil && l.extendLease(t, k.received) && t.marked() {
+		if t := l.leases[id]; t != nil && l.extendLease(t, k.received) && l.marks.leases[id] {
 			marked = append(marked, id)
 		}
 	}

@@ -51,6 +51,7 @@ func (l *loop) changeLeadership(change Leadership) {
 		})
 		for id, left := range s.EachMark {
 			if t := l.leases[id]; t != nil {
+				l.marks.leases[id] = true
 				t.shorten(time.Duration(left), now)
 				l.wheel.arm(t)
 			}

@@ -61,7 +61,7 @@ func (l *loop) reset() {
 	l.expiry = newExpiry()
 	l.recalls = newRecalls()
 	l.limits = newHoldLimits()
-	l.marks = marks{pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
+	l.marks = marks{leases: make(map[ID]bool), pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
 	l.deliveries = make(map[fence.Token]delivery)

@@ -18,15 +18,13 @@ const (
 	maxMarks         = 2048                   // per command
 	pauseMarks       = 25 * time.Millisecond  // between commands
 	maxTransferMarks = 1 << 17                // leases marked before a leadership transfer; the rest may be skipped
-	markWritten      = 0x80                   // flag in timer.marks
-	markSchedule     = 0x7f
 )
 
 // nextCheck returns when the wheel must check a timer: at its deadline, or earlier if a mark
 // is due.
 func (t *timer) nextCheck() time.Duration {
 	if t.span > 0 && t.deadline != never {
-		if left := t.leftAt(t.marks&markSchedule + 1); left >= minMark {
+		if left := t.leftAt(t.marks + 1); left >= minMark {
 			return t.deadline - left
 		}
 	}
@@ -48,14 +46,11 @@ func (t *timer) leftAt(n uint8) time.Duration {
 	return t.span / holdMarks >> (n - holdMarks + 1)
 }
 
-// marked reports whether a mark is in the log, or may be.
-func (t *timer) marked() bool { return t.marks&markWritten != 0 }
-
 // shorten applies a mark from the log.
 func (t *timer) shorten(left, now time.Duration) {
 	t.deadline = min(t.deadline, saturatingAdd(now, left))
-	t.marks = markWritten
-	for t.marks&markSchedule < 62 && t.leftAt(t.marks&markSchedule+1) >= left {
+	t.marks = 0
+	for t.marks < 62 && t.leftAt(t.marks+1) >= left {
 		t.marks++
 	}
 }
@@ -66,6 +61,10 @@ func (l *loop) noMarks() bool { return l.marks.inFlight == 0 && l.counts.Marks =
 
 // marks is the part of the loop that records marks.
 type marks struct {
+	// leases holds each lease whose mark is in the log, or may be. A lease enters when its mark is
+	// proposed, and leaves only when a command that removes the mark has committed.
+	leases map[ID]bool
+
 	queue    []*timer        // timers due for a mark; propose checks them again
 	pause    timer           // until the next Mark command
 	inFlight int             // uncommitted Mark commands
@@ -99,10 +98,10 @@ func (l *loop) markCommand() *call {
 		if !l.needsMark(t, now) {
 			continue
 		}
-		t.marks |= markWritten
 		left := machine.Duration(t.deadline - now)
 		switch t.kind {
 		case timerLease:
+			l.marks.leases[ID(t.id)] = true
 			cmd.Leases = append(cmd.Leases, machine.LeaseMark{Lease: ID(t.id), Left: left})
 		case timerRecall:
 			x := l.recalls.byToken[fence.Token(t.id)]
@@ -154,7 +153,7 @@ func (l *loop) needsMark(t *timer, now time.Duration) bool {
 		return l.stale(t, now)
 	}
 	// Skip a timer that was renewed in the meantime, which restarts its schedule.
-	return t.marks&markSchedule > 0 && t.deadline-now <= t.leftAt(t.marks&markSchedule)
+	return t.marks > 0 && t.deadline-now <= t.leftAt(t.marks)
 }
 
 // stale reports whether a lease has not been renewed for a third of its TTL, or not in this
@@ -208,9 +207,7 @@ func (l *loop) marksCleared(c *call, serving bool) {
 		return
 	}
 	for _, id := range c.cmd.(*machine.Clear).Leases {
-		if t := l.leases[id]; t != nil {
-			t.marks = 0
-		}
+		delete(l.marks.leases, id)
 	}
 	c.complete(l, &noResult, nil)
 }

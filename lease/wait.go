@@ -240,6 +240,6 @@ func (l *loop) renewOnRetry(id ID) bool {
 	if t == nil {
 		return true
 	}
-	t.marks = 0 // the machine has removed the mark
+	delete(l.marks.leases, id) // the machine has removed the mark
 	return l.extendLease(t, l.now())
 }

@@ -35,7 +35,7 @@ type timer struct {
 	id         uint64
 	kind       timerKind
 	level      uint8 // wheel level, while armed
-	marks      uint8 // how many marks have come due, plus markWritten
+	marks      uint8 // how many marks have come due
 	expiring   bool  // the lease's expiry is proposed, so renewals are rejected
 	// port is the number of the port that last granted or renewed a lease, and is notified of
 	// its loss. It is 0 for none.
