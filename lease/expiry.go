@@ -80,9 +80,6 @@ func (l *loop) extendLease(t *timer, from time.Duration) bool {
 	}
 	// Only the deadline changes. The wheel re-arms the timer at the old deadline.
 	t.deadline, t.marks = max(t.deadline, saturatingAdd(from, t.span)), 0
-	if l.noMarks() { // the log has rejected any mark
-		delete(l.marks.leases, ID(t.id))
-	}
 	return true
 }
 

@@ -88,7 +88,7 @@ func (l *loop) reportEnds(kept *KeptAlive, k *KeepAlive, received time.Duration)
 // any. If so, that command completes the renewal. The deadlines move immediately, so that the
 // leases cannot expire in the meantime.
 func (k *keepAliveTask) clearMarks(l *loop) bool {
-	if l.noMarks() {
+	if len(l.marks.leases) == 0 { // all clients renew on time
 		return false
 	}
 	var marked []ID

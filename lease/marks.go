@@ -55,10 +55,6 @@ func (t *timer) shorten(left, now time.Duration) {
 	}
 }
 
-// noMarks reports whether no lease is marked and no Mark is in flight. That is the case while
-// all clients renew on time, and lets renewals skip the check for marks.
-func (l *loop) noMarks() bool { return l.marks.inFlight == 0 && l.counts.Marks == 0 }
-
 // marks is the part of the loop that records marks.
 type marks struct {
 	// leases holds each lease whose mark is in the log, or may be. A lease enters when its mark is
