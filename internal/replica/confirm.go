@@ -13,7 +13,7 @@ import (
 )
 
 // Confirm implements lease.Log. It queries the voters' terms after the call begins. If a
-// majority is still in this node's term, no leader had been elected in a later one: an election
+// majority reports no term above this node's, no leader had been elected in a later one: an election
 // needs a majority that has persisted the later term, and any two majorities share a voter.
 // Raft's own VerifyLeader does not prove this, because it counts non-voters and acknowledgments
 // that were already in flight.
@@ -57,7 +57,7 @@ func (c *confirmer) confirm(term uint64, done func(error)) {
 			if s.ID == c.self || i > 0 && contains(b.groups[0], s.ID) {
 				continue
 			}
-			if !c.peers.Go(func() { vote(s.ID, c.isInTerm(s, term)) }) {
+			if !c.peers.Go(func() { vote(s.ID, c.hasNoLaterTerm(s, term)) }) {
 				vote(s.ID, false)
 			}
 		}
@@ -76,10 +76,11 @@ func (c *confirmer) leads(term uint64) bool {
 	return c.leadsIn(term) && !c.transferring.Load() && !c.stalled.Load() && c.life.Err() == nil
 }
 
-// isInTerm reports whether a voter confirms that it is in the given term.
-func (c *confirmer) isInTerm(voter raft.Server, term uint64) bool {
+// hasNoLaterTerm reports whether a voter confirms that it has not passed the given term. An earlier term
+// counts too: a voter whose disk hung before the last election stays in the term before it.
+func (c *confirmer) hasNoLaterTerm(voter raft.Server, term uint64) bool {
 	resp, err := peer.Call(c.peers, peer.EndpointOf(voter), confirmTimeout, peerpb.PeerServiceClient.Term, &peerpb.TermRequest{})
-	return err == nil && resp.GetTerm() == term
+	return err == nil && resp.GetTerm() <= term
 }
 
 // ballot counts the votes of one round. Winning takes a majority of every group.
