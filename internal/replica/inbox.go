@@ -49,11 +49,23 @@ func (in *inbox) handle(rpc raft.RPC) {
 			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: in.node.rpcHeader(), Term: in.node.disk.Term()}, nil)
 			return
 		}
+		in.admitCandidate(&request.RPCHeader)
 	case *raft.RequestVoteRequest:
+		in.admitCandidate(&request.RPCHeader)
 		in.vote(rpc)
 		return
 	}
 	in.deliver(rpc)
+}
+
+// admitCandidate makes raft judge a candidate by its log alone, as the Raft paper requires. Raft 1.7.3
+// also demands a voter in this node's configuration, which may predate the candidate's promotion. It uses
+// the ID for nothing else, so the request borrows that of a known voter.
+func (in *inbox) admitCandidate(header *raft.RPCHeader) {
+	known := voters(in.node.configuration().Servers)
+	if len(known) > 0 && !contains(known, raft.ServerID(header.ID)) {
+		header.ID = []byte(known[0].ID)
+	}
 }
 
 func (in *inbox) deliver(rpc raft.RPC) {

@@ -26,7 +26,15 @@ type peerHandler struct{ *Replica }
 func (p peerHandler) Configuration() raft.Configuration { return p.configuration().Servers }
 func (p peerHandler) InitialCluster() map[string]string { return p.bootstrap.list }
 func (p peerHandler) AllowsLegacy() bool                { return p.cfg.Store.Level() < machine.LevelMarks }
+func (p peerHandler) Leader() raft.ServerID             { return p.leader.get().id }
 func (p peerHandler) OnRemoved()                        { p.watchdog.suspectRemoval() }
+
+func (p peerHandler) OwnIndex() uint64 {
+	if latest := p.configuration(); contains(latest.Servers.Servers, p.self) {
+		return latest.Index
+	}
+	return 0
+}
 
 func (p peerHandler) OnRaftClosed(from raft.ServerID) {
 	if _, leader := p.raft.LeaderWithID(); leader == from {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -61,6 +62,34 @@ func (n *Network) verifyIntroduction(id raft.ServerID, conn net.Conn, address st
 		delete(addresses, Name(n.cfg.Self))
 	}
 	return verifyName(Name(id), conn, address, addresses)
+}
+
+// verifyNewMember is verify for a caller that is not in this node's configuration. A certificate that
+// names only a host may belong to any machine that shares the CA, so a known member must confirm
+// that the caller is a member on that host.
+func (n *Network) verifyNewMember(id raft.ServerID, conn net.Conn) bool {
+	if !namesOnlyHost(conn) {
+		return verifyName(Name(id), conn, "", nil)
+	}
+	known := n.addresses()
+	delete(known, Name(n.cfg.Self))
+	for _, reply := range n.IntroduceAll(slices.Collect(maps.Values(known)), Hello{ClusterID: n.cfg.Node.ClusterID()}) {
+		listed := reply.ClusterID == n.cfg.Node.ClusterID() && reply.Members[Name(id)] != ""
+		if listed && verifyName(Name(id), conn, "", reply.Members) {
+			return true
+		}
+	}
+	return false
+}
+
+// namesOnlyHost reports whether the other end of a connection has a certificate without a member's URI.
+func namesOnlyHost(conn net.Conn) bool {
+	secure, ok := conn.(*tls.Conn)
+	if !ok {
+		return false
+	}
+	_, named := pki.PeerNode(secure.ConnectionState().PeerCertificates[0]) // serverTLS requires one
+	return !named
 }
 
 func verifyName(name string, conn net.Conn, address string, addresses map[string]string) bool {

@@ -47,7 +47,10 @@ func (n *Network) dialAt(ctx context.Context, to Endpoint, kind Kind) (net.Conn,
 
 func (n *Network) hello(to Endpoint) Hello {
 	node := n.cfg.Node
-	return Hello{ClusterID: node.ClusterID(), To: to.ID, Start: n.cfg.Start, Address: n.cfg.Address, Joining: len(node.Configuration().Servers) == 0}
+	return Hello{
+		ClusterID: node.ClusterID(), To: to.ID, Start: n.cfg.Start, Address: n.cfg.Address,
+		Index: node.OwnIndex(), Joining: len(node.Configuration().Servers) == 0,
+	}
 }
 
 // checkResponse returns the connection of a handshake that a member has accepted, and otherwise

@@ -56,6 +56,8 @@ type Hello struct {
 	Address string `json:"address,omitempty"`
 	// Joining means that the caller has no log yet.
 	Joining bool `json:"joining,omitempty"`
+	// Index is that of the caller's latest configuration, if the caller is in it.
+	Index uint64 `json:"index,omitempty"`
 	// Hinted means that the caller has dialed a Hint, not the callee's peer address.
 	Hinted bool `json:"hinted,omitempty"`
 }

@@ -191,9 +191,9 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return answerStranger, Reply{ClusterID: cluster, NodeID: self}
 	}
 	switch index, member := node.IsMember(h.NodeID); {
-	case !member:
+	case !member && !n.isNewMember(h, index, conn):
 		return answerRemoved, Reply{ClusterID: cluster, NodeID: self, Index: index}
-	case !n.verify(h.NodeID, conn, ""):
+	case member && !n.verify(h.NodeID, conn, ""):
 		if n.firstTime("certificate of " + string(h.NodeID)) {
 			logger.Warn("rejected a peer whose certificate does not name it", caller)
 		}
@@ -213,6 +213,17 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return 0, reply
 	}
 	return AnswerMember, Reply{ClusterID: cluster, NodeID: self, Start: n.cfg.Start}
+}
+
+// isNewMember reports whether a caller was added after this node's configuration at index. This node
+// must accept such a caller unless it has another leader, because nobody else may be left to bring it
+// up to date.
+func (n *Network) isNewMember(h Hello, index uint64, conn net.Conn) bool {
+	node := n.cfg.Node
+	claimsLater := h.Index > index && h.ClusterID != "" && h.ClusterID == node.ClusterID()
+	leader := node.Leader()
+	needed := leader == "" || leader == h.NodeID
+	return claimsLater && needed && n.verifyNewMember(h.NodeID, conn)
 }
 
 // firstTime reports whether a warning has not been logged yet. Members retry many times a second.

@@ -28,6 +28,8 @@ type fakeNode struct {
 func (fakeNode) ClusterID() string                 { return "c" }
 func (fakeNode) Configuration() raft.Configuration { return raft.Configuration{} }
 func (fakeNode) InitialCluster() map[string]string { return nil }
+func (fakeNode) OwnIndex() uint64                  { return 0 }
+func (fakeNode) Leader() raft.ServerID             { return "" }
 func (fakeNode) AllowsLegacy() bool                { return false }
 
 func (f fakeNode) IsMember(id raft.ServerID) (uint64, bool) { return 7, id != f.removed }

@@ -43,6 +43,10 @@ type Node interface {
 	// IsMember reports whether a node is a member. If not, index is that of a committed
 	// configuration without it.
 	IsMember(id raft.ServerID) (index uint64, ok bool)
+	// OwnIndex returns the index of the latest configuration, or 0 if this node is not in it.
+	OwnIndex() uint64
+	// Leader returns the leader that this node follows, or "".
+	Leader() raft.ServerID
 	// AllowsLegacy reports whether members may still run builds without incarnations.
 	AllowsLegacy() bool
 
