@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
 // Config configures a Replica. Dir and Store are required.
@@ -69,6 +70,7 @@ type Config struct {
 	WrapLog     func(raft.LogStore) raft.LogStore
 	WrapProbe   func(write func() error) error
 	WrapVote    func(write func() error) error
+	wrapService func(peerpb.PeerServiceServer) peerpb.PeerServiceServer
 	loneTimeout time.Duration // replaces loneElectionTimeout
 	maxLevel    machine.Level // the highest level that this build supports
 }
@@ -108,6 +110,9 @@ func (c *Config) setDefaults() {
 	c.maxLevel = cmp.Or(c.maxLevel, machine.NewestLevel)
 	if c.Policy == nil {
 		c.Policy = func() string { return "" }
+	}
+	if c.wrapService == nil {
+		c.wrapService = func(s peerpb.PeerServiceServer) peerpb.PeerServiceServer { return s }
 	}
 	if c.Listen == nil {
 		c.Listen = net.Listen

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,7 +31,7 @@ func isMuchSlower(syncTime, than time.Duration) bool {
 	return syncTime >= than+slowSync && syncTime >= slowFactor*than
 }
 
-// diskWatch logs a slow or stalled disk, and gives up the leadership if the other members would do
+// diskWatch logs a slow disk, and gives up the leadership if the other members would do
 // better. Raft never notices a slow leader, because heartbeats need no disk. Neither do renewals, so
 // a leader stays unless a majority with faster disks can do without it.
 type diskWatch struct {
@@ -41,7 +40,7 @@ type diskWatch struct {
 	handing    atomic.Bool // a handover is in progress
 
 	// Only run's goroutine uses these.
-	hung       bool
+	stall      stallWatch
 	lastIndex  uint64
 	sampledAt  time.Time
 	slow       tally // how long the disk has been slow
@@ -63,47 +62,11 @@ func (t *tally) add(elapsed time.Duration, holds bool) {
 
 func (w *diskWatch) run() {
 	for w.life.sleep(diskCheckInterval) {
-		w.checkStall()
+		w.stall.check()
 		if index := w.raft.LastIndex(); index != w.lastIndex { // otherwise there is no new sync time to judge by
 			w.lastIndex = index
 			w.checkSpeed()
 		}
-	}
-}
-
-// checkStall logs a write that hangs, and steps down if it hangs only here.
-func (w *diskWatch) checkStall() {
-	hung := w.disk.Writing() > w.stallTimeout() && w.voterCount() > 1
-	if !hung && w.stalled.Swap(false) {
-		w.leader.wake() // makes leadership.watch check again
-	}
-	switch {
-	case hung && !w.hung:
-		w.logger.Error("disk write stalled", zap.Duration("after", w.stallTimeout()))
-	case !hung && w.hung:
-		w.logger.Info("disk writes have resumed")
-	}
-	w.hung = hung
-	if !hung || w.stalled.Load() || w.raft.State() != raft.Leader {
-		return
-	}
-	answers := w.probeOthers(voters(w.configuration().Servers), 2*diskCheckInterval)
-	// A write in progress may be about to hang too.
-	maps.DeleteFunc(answers, func(_ raft.ServerID, about *peerpb.AboutResponse) bool { return about.GetWriting() })
-	if successor, ok := w.findSuccessor(answers, w.disk.Writing()); ok {
-		w.stepDown(successor)
-	}
-}
-
-// stepDown silences this node, and lets the successor start an election at once. Raft's own transfer
-// would wait for the stalled write.
-func (w *diskWatch) stepDown(successor raft.Server) {
-	w.logger.Error("disk write stalled, and the other members' disks work; stepping down as leader", zap.String("successor", peer.Name(successor.ID)))
-	w.stalled.Store(true)
-	w.leader.wake()
-	err := w.transport.TimeoutNow(successor.ID, successor.Address, &raft.TimeoutNowRequest{RPCHeader: w.rpcHeader()}, &raft.TimeoutNowResponse{})
-	if err != nil {
-		w.logger.Info("failed to notify the successor; the other members will wait for the election timeout", zap.Error(err))
 	}
 }
 
@@ -121,19 +84,19 @@ func (w *diskWatch) checkSpeed() {
 		w.slower = tally{}
 		return
 	}
-	var successor raft.Server
-	isSlower := false
+	var faster []raft.Server
 	if isSlow {
-		successor, isSlower = w.findSuccessor(w.queryOthers(voters(w.configuration().Servers), diskCheckInterval), w.disk.SyncTime())
+		faster = w.fasterSuccessors()
 	}
+	isSlower := len(faster) >= w.quorum()
 	w.slower.add(elapsed, isSlower)
 	if time.Since(w.handedOver) > maxPatience+w.patience {
 		w.patience = minPatience
 	}
-	if w.slower.total >= w.patience {
+	if isSlower && w.slower.total >= w.patience {
 		w.slower, w.patience, w.handedOver = tally{}, min(2*w.patience, maxPatience), time.Now()
 		w.handing.Store(true)
-		w.life.tryGo(func() { w.handOver(successor) }) // the disk may still stall meanwhile
+		w.life.tryGo(func() { w.handOver(faster[0]) }) // the disk may still stall meanwhile
 	}
 }
 
@@ -160,26 +123,15 @@ func (w *diskWatch) handOver(successor raft.Server) {
 	}
 }
 
-// findSuccessor returns the best of the other voters, if enough of them to make a majority have caught
-// up, and this node's sync time is much slower than theirs.
-func (w *diskWatch) findSuccessor(answers map[raft.ServerID]*peerpb.AboutResponse, own time.Duration) (raft.Server, bool) {
-	term, last := w.raft.CurrentTerm(), w.raft.LastIndex()
-	var faster []raft.Server
-	for _, s := range voters(w.configuration().Servers) {
-		about := answers[s.ID]
+// fasterSuccessors returns the successors whose disks are much faster than this node's.
+func (w *diskWatch) fasterSuccessors() []raft.Server {
+	answers := w.queryOthers(voters(w.configuration().Servers), diskCheckInterval)
+	own := w.disk.SyncTime()
+	maps.DeleteFunc(answers, func(_ raft.ServerID, about *peerpb.AboutResponse) bool {
 		theirs := syncTimeOf(about)
-		caughtUp := about.GetTerm() == term && about.GetLastIndex()+w.maxLag() >= last
-		if caughtUp && theirs > 0 && isMuchSlower(own, theirs) {
-			faster = append(faster, s)
-		}
-	}
-	if len(faster) < w.quorum() {
-		return raft.Server{}, false
-	}
-	return slices.MinFunc(faster, func(a, b raft.Server) int {
-		x, y := answers[a.ID], answers[b.ID]
-		return cmp.Or(cmp.Compare(y.GetLastIndex(), x.GetLastIndex()), cmp.Compare(syncTimeOf(x), syncTimeOf(y)))
-	}), true
+		return theirs == 0 || !isMuchSlower(own, theirs)
+	})
+	return w.successors(answers)
 }
 
 // describeSyncTimes returns a log field with each member's sync time, and the longest of them.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -64,8 +65,12 @@ func (l leader) endpoint() peer.Endpoint { return peer.Endpoint{ID: l.id, Addres
 
 // leaderTracker holds the known leader, and wakes goroutines that wait for it to change.
 type leaderTracker struct {
+	isolated atomic.Bool // see stallWatch; it hides this node's own leadership
+
 	mu        sync.Mutex
 	current   leader
+	heard     leader // the sender of the last heartbeat that raft did not see, at heardAt
+	heardAt   time.Time
 	terms     []lease.Term
 	changed   chan struct{}   // closed and replaced on every change
 	tenure    context.Context // canceled when another node leads, or none
@@ -89,7 +94,16 @@ func (t *leaderTracker) get() leader {
 func (t *leaderTracker) watch() (leader, context.Context, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.current.isSelf && t.isolated.Load() {
+		return leader{}, t.tenure, t.changed
+	}
 	return t.current, t.tenure, t.changed
+}
+
+func (t *leaderTracker) setIsolated(isolated bool) {
+	if t.isolated.Swap(isolated) != isolated {
+		t.wake()
+	}
 }
 
 func (t *leaderTracker) recentTerms() []lease.Term {
@@ -148,6 +162,28 @@ func (t *leaderTracker) observe(seen leader) {
 			*l = seen
 		}
 	})
+}
+
+// observeHeartbeat is observe for the sender of a heartbeat that raft does not see.
+func (t *leaderTracker) observeHeartbeat(sender leader) {
+	t.mu.Lock()
+	t.heard, t.heardAt = sender, time.Now()
+	t.mu.Unlock()
+	t.observe(sender)
+}
+
+// withHeartbeats corrects raft's report of the leader, which is out of date while raft waits for the disk.
+// The sender of the last heartbeat counts until it has been silent for the timeout.
+func (t *leaderTracker) withHeartbeats(reported leader, timeout time.Duration) leader {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.heard.term < reported.term, t.heard.term == reported.term && reported.id != "":
+		return reported
+	case time.Since(t.heardAt) > timeout:
+		return leader{term: t.heard.term}
+	}
+	return t.heard
 }
 
 // close forgets the leader and ends the tenure.

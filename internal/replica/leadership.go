@@ -61,6 +61,9 @@ func (l *leadership) watch() {
 			return
 		}
 		reported = state
+		if !state.Leader && l.isHung() {
+			l.proposer.abandon()
+		}
 		select {
 		case <-l.life.stopping:
 			return
@@ -91,9 +94,6 @@ func (l *leadership) report(before, now lease.Leadership) bool {
 	case l.changes <- now:
 	case <-l.life.stopping:
 		return false
-	}
-	if !now.Leader && l.stalled.Load() {
-		l.proposer.abandon()
 	}
 	if elected {
 		l.hasLed.Store(true)
@@ -162,8 +162,8 @@ func (l *leadership) followLeader() {
 		if time.Since(l.raft.LastContact()) > l.cfg.ElectionTimeout && id != l.self { // raft may be waiting for the disk
 			id, address = "", ""
 		}
-		if id != l.self {
-			l.leader.observe(leader{id: id, term: term, address: string(address)})
+		if seen := l.leader.withHeartbeats(leader{id: id, term: term, address: string(address)}, l.cfg.ElectionTimeout); seen.id != l.self {
+			l.leader.observe(seen)
 		}
 		if known := l.leader.get(); known.id != "" && known.id != l.self && known.client == "" {
 			if about, err := l.peers.About(known.endpoint(), time.Second); err == nil {

@@ -39,7 +39,7 @@ func (r *Replica) RemoveMember(id string) error {
 }
 
 // TransferLeadership makes another voter the leader, and returns its name: id or, if that is "",
-// the voter with the longest log. Errors: lease.ErrNotLeader, *lease.MemberError.
+// the best successor. Errors: lease.ErrNotLeader, *lease.MemberError.
 func (r *Replica) TransferLeadership(id string) (leader string, err error) {
 	switch {
 	case r.raft.State() != raft.Leader:
@@ -307,19 +307,19 @@ func (m *membership) checkQuorum(next []raft.Server, id string) error {
 		len(live), len(next), strings.Join(missing, ", "))}
 }
 
-// live returns the last log index of each server that responds in this node's term and has
+// live returns the state of each server that responds in this node's term and has
 // caught up. It retries for up to a second until there are enough, because some servers have not
 // seen the new term right after an election.
-func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]uint64 {
+func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]*peerpb.AboutResponse {
 	for deadline := time.Now().Add(time.Second); ; {
-		live := make(map[raft.ServerID]uint64)
+		live := make(map[raft.ServerID]*peerpb.AboutResponse)
 		term, last, maxLag := m.raft.CurrentTerm(), m.raft.LastIndex(), m.maxLag()
 		if contains(servers, m.self) {
-			live[m.self] = last
+			live[m.self] = m.about()
 		}
 		for id, about := range m.queryOthers(servers, time.Second) {
 			if about.GetTerm() == term && about.GetLastIndex()+maxLag >= last {
-				live[id] = about.GetLastIndex()
+				live[id] = about
 			}
 		}
 		if len(live) >= enough || time.Now().After(deadline) || !m.life.sleep(50*time.Millisecond) {

@@ -77,7 +77,7 @@ func newReplica(cfg Config) *Replica {
 	r.confirmer = confirmer{core: c}
 	r.digests = digestChecker{core: c}
 	c.diskProbe.core = c
-	r.diskWatch = diskWatch{core: c, membership: &r.membership}
+	r.diskWatch = diskWatch{core: c, membership: &r.membership, stall: stallWatch{core: c}}
 	r.elector = elector{core: c, closed: make(chan raft.ServerID, 1)}
 	r.leadership = leadership{core: c, levels: &r.levels, proposer: &r.proposer, relocation: &r.relocation, changes: make(chan lease.Leadership)}
 	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
@@ -222,7 +222,7 @@ func (r *Replica) startRaft(mode bootstrapMode) error {
 // startComponents starts the background goroutines.
 func (r *Replica) startComponents(mode bootstrapMode) {
 	if r.hasPort() {
-		r.peers.Serve(&peerService{core: r.core, sums: &r.digests.sums})
+		r.peers.Serve(r.cfg.wrapService(&peerService{core: r.core, sums: &r.digests.sums}))
 		r.life.group.Go(r.leadership.followLeader)
 		r.life.group.Go(r.elector.run)
 		r.life.group.Go(r.diskWatch.run)

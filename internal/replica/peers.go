@@ -125,6 +125,10 @@ func (s *peerService) Term(context.Context, *peerpb.TermRequest) (*peerpb.TermRe
 
 // About implements the service.
 func (s *peerService) About(ctx context.Context, req *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+	if to, ok := s.server(raft.ServerID(req.GetRelayTo())); ok && to.ID != s.self {
+		relayed := &peerpb.AboutRequest{ProbeDisk: req.GetProbeDisk()}
+		return peer.Call(s.peers, peer.EndpointOf(to), membersTimeout(ctx), peerpb.PeerServiceClient.About, relayed)
+	}
 	if req.GetProbeDisk() {
 		s.diskProbe.refresh(membersTimeout(ctx))
 	}

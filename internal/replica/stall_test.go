@@ -1,9 +1,17 @@
 package replica
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/lease"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
 // hang makes a member's disk hang, with enough writes behind it to block raft's loop.
@@ -37,4 +45,204 @@ func (c *cluster) third(a, b *node) *node {
 		}
 	}
 	return nil
+}
+
+// awaitCommit fails unless a member other than old commits an entry within limit.
+func (s *diskScene) awaitCommit(limit time.Duration, old *node) {
+	s.t.Helper()
+	elapsed.AtMost(s.t, limit, "the next commit", func() {
+		if err := commit(s.leader(old.nodeID)); err != nil {
+			s.t.Error(err)
+		}
+	})
+}
+
+func wantLeaderNamed(t *testing.T, n *node, want string) {
+	t.Helper()
+	if _, got, _ := n.Members(t.Context()); got != want {
+		t.Errorf("%s names %q as the leader, want %q", n.nodeID, got, want)
+	}
+}
+
+func TestHungLeaderYieldsToSlowDisks(t *testing.T) {
+	const ms = time.Millisecond
+	for _, followers := range [][]time.Duration{{330 * ms, 580 * ms}, {800 * ms, 800 * ms}, {fastSync, 2 * time.Second}, {260 * ms, 510 * ms, 770 * ms, hangs}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, len(followers)+1)
+			old := s.leader()
+			for i, id := range s.others(old) {
+				s.disks[id].Set(followers[i])
+			}
+			s.hang(old)
+			s.awaitCommit(2*time.Second+10*followers[len(followers)/2], old)
+		})
+	}
+}
+
+// olderBuild answers like a build that neither measures its disk nor relays requests.
+func olderBuild(cfg *Config) {
+	cfg.wrapService = func(s peerpb.PeerServiceServer) peerpb.PeerServiceServer { return olderService{s} }
+}
+
+type olderService struct{ peerpb.PeerServiceServer }
+
+func (s olderService) About(ctx context.Context, _ *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
+	about, err := s.PeerServiceServer.About(ctx, &peerpb.AboutRequest{})
+	about.SyncNanos, about.Writing = 0, false
+	return about, err
+}
+
+func TestHungLeaderWithOlderFollowers(t *testing.T) {
+	for _, followers := range []time.Duration{fastSync, hangs} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			old, term := s.leader(), s.term()
+			for _, id := range s.others(old) {
+				cfg := s.kill(s.nodes[id])
+				olderBuild(&cfg)
+				s.restart(cfg)
+				s.waitConverged(old)
+			}
+			s.setAll(followers)
+			s.hang(old)
+			if followers == hangs {
+				time.Sleep(10 * time.Second)
+				s.wantElections(term, 0)
+			} else {
+				s.awaitCommit(2*time.Second, old)
+			}
+		})
+	}
+}
+
+// TestHungLeaderJudgesByItsSuccessorsLinks cuts one link. The other two members can take over exactly if it is not theirs.
+func TestHungLeaderJudgesByItsSuccessorsLinks(t *testing.T) {
+	t.Run("the leader's link", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			old := s.leader()
+			s.net.set(true, bothDirections(old.nodeID, s.others(old)[0])...)
+			s.hang(old)
+			s.awaitCommit(3*time.Second, old)
+		})
+	})
+	t.Run("the followers' link", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			leader, renewals := s.leader(), s.renewals()
+			others := s.others(leader)
+			s.net.set(true, bothDirections(others[0], others[1])...)
+			s.hang(leader)
+			time.Sleep(10 * time.Second)
+			wantPauseBelow(t, "renewals", renewals, 200*time.Millisecond)
+		})
+	})
+}
+
+func TestReplacedHungLeaderStepsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		old := s.leader()
+		s.hang(old)
+		s.isolate(old.nodeID, true)
+		next := s.leader(old.nodeID)
+		time.Sleep(3 * time.Second)
+		wantLeaderNamed(t, old, "")
+		s.isolate(old.nodeID, false)
+		time.Sleep(2 * time.Second)
+		wantLeaderNamed(t, old, next.nodeID)
+		if old.reportedState().Leader {
+			t.Error("the lease manager of the replaced leader has not stepped down")
+		}
+		s.isolate(old.nodeID, true)
+		time.Sleep(2 * time.Second)
+		wantLeaderNamed(t, old, "")
+	})
+}
+
+// TestHungLeaderStepsDownWithinRaft lets a vote request end the leader's term while its first write hangs. Raft
+// then blocks before it announces that.
+func TestHungLeaderStepsDownWithinRaft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		old := s.leader()
+		s.setAll(hangs)
+		committed := make(chan error, 1)
+		go func() { committed <- commit(old) }()
+		time.Sleep(10 * time.Millisecond)
+		old.transport.inbox.inject(&raft.RequestVoteRequest{RPCHeader: old.rpcHeader(), Term: old.Term() + 1, LeadershipTransfer: true})
+		elapsed.AtMost(t, 2*time.Second, "failing the commit", func() {
+			if err := <-committed; !errors.Is(err, lease.ErrOutcomeUnknown) {
+				t.Errorf("commit = %v, want an unknown outcome", err)
+			}
+		})
+		wantLeaderNamed(t, old, "")
+	})
+}
+
+// TestHungLeaderDoesNotBlockElection leaves a hung leader one follower, whose vote the others need.
+func TestHungLeaderDoesNotBlockElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 5)
+		old := s.leader()
+		others := s.others(old)
+		s.kill(s.nodes[others[0]])
+		s.disks[others[1]].Set(5 * time.Second) // too slow for a successor
+		s.hang(old)
+		s.net.set(true, bothDirections(old.nodeID, others[2:]...)...)
+		s.awaitCommit(45*time.Second, old)
+	})
+}
+
+// TestIsolatedHungLeaderResumes covers a leader that nobody can replace, and whose last follower pauses.
+func TestIsolatedHungLeaderResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		leader, term := s.leader(), s.term()
+		s.kill(s.nodes[s.others(leader)[0]])
+		s.hang(leader)
+		s.isolate(leader.nodeID, true)
+		time.Sleep(20 * time.Second)
+		s.isolate(leader.nodeID, false)
+		time.Sleep(2 * time.Second)
+		wantLeaderNamed(t, leader, leader.nodeID)
+		if err := leader.confirm(term); err != nil {
+			t.Errorf("confirm = %v", err)
+		}
+		s.setAll(fastSync)
+		elapsed.AtMost(t, time.Second, "a commit after the repair", func() { commit(leader) })
+		s.wantElections(term, 0)
+	})
+}
+
+func TestRankSuccessors(t *testing.T) {
+	const ms, term, minIndex = time.Millisecond, 5, 90
+	type member struct {
+		term, lastIndex uint64
+		syncTime        time.Duration
+	}
+	for name, row := range map[string]struct {
+		a, b member
+		want string
+	}{
+		"the longer log":                         {member{5, 99, 2 * ms}, member{5, 100, 30 * ms}, "ba"},
+		"with equal logs, the faster disk":       {member{5, 100, 30 * ms}, member{5, 100, 2 * ms}, "ba"},
+		"a much faster disk before a longer log": {member{5, 100, 400 * ms}, member{5, 99, 2 * ms}, "ba"},
+		"a fast disk that lags does not count":   {member{5, 89, 2 * ms}, member{5, 100, 400 * ms}, "b"},
+		"an earlier term does not count":         {member{4, 100, 2 * ms}, member{6, 100, 400 * ms}, "b"},
+		"an older build behind a fast disk":      {member{5, 100, 0}, member{5, 100, 2 * ms}, "ba"},
+		"an older build ahead of a slow disk":    {member{5, 100, 400 * ms}, member{5, 100, 0}, "ba"},
+	} {
+		answers := make(map[raft.ServerID]*peerpb.AboutResponse)
+		for id, m := range map[raft.ServerID]member{"a": row.a, "b": row.b} {
+			answers[id] = &peerpb.AboutResponse{Term: m.term, LastIndex: m.lastIndex, SyncNanos: int64(m.syncTime)}
+		}
+		got := ""
+		for _, s := range rankSuccessors([]raft.Server{{ID: "a"}, {ID: "silent"}, {ID: "b"}}, answers, term, minIndex) {
+			got += string(s.ID)
+		}
+		if got != row.want {
+			t.Errorf("%s: ranking = %q, want %q", name, got, row.want)
+		}
+	}
 }

@@ -1,21 +1,18 @@
 package replica
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/distlock/distlock/internal/replica/peer"
-	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// transferTarget returns the voter named id or, if that is "", the one with the longest log, and if
-// possible without a slow disk. It must be live, because raft blocks all changes until it has caught up.
+// transferTarget returns the voter named id or, if that is "", the best successor. It must have caught
+// up, because raft blocks all changes until then.
 func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 	others := without(voters(m.configuration().Servers), m.self)
 	if len(others) == 0 {
@@ -27,37 +24,22 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 			return to, memberError(id, "there is no such voter")
 		}
 	}
+	var ranked []raft.Server
 	if id == "" {
-		others = m.withoutSlowDisks(others)
+		ranked = m.successors(m.probeOthers(others, 2*diskCheckInterval))
 	}
-	live := m.live(others, 1)
-	for _, s := range others {
-		if last, ok := live[s.ID]; ok && !m.transport.isUnreachable(s.ID) && (to.ID == "" || last > live[to.ID]) {
-			to = s
+	if len(ranked) == 0 {
+		ranked = m.successors(m.live(others, 1))
+	}
+	for _, s := range ranked {
+		if !m.transport.isUnreachable(s.ID) {
+			return s, nil
 		}
 	}
-	switch {
-	case to.ID != "":
-		return to, nil
-	case id != "":
+	if id != "" {
 		return to, memberError(id, "it cannot become the leader: it is not responding or has not caught up")
 	}
 	return to, memberError("", "no other voter is responding and has caught up")
-}
-
-// withoutSlowDisks omits the servers that do not respond or whose disks are much slower than the fastest one's.
-func (m *membership) withoutSlowDisks(servers []raft.Server) []raft.Server {
-	answers := m.probeOthers(servers, 2*diskCheckInterval)
-	if len(answers) == 0 {
-		return servers
-	}
-	fastest := slices.MinFunc(slices.Collect(maps.Values(answers)), func(a, b *peerpb.AboutResponse) int {
-		return cmp.Compare(a.GetSyncNanos(), b.GetSyncNanos())
-	})
-	return slices.DeleteFunc(servers, func(s raft.Server) bool {
-		about := answers[s.ID]
-		return about == nil || isMuchSlower(syncTimeOf(about), syncTimeOf(fastest))
-	})
 }
 
 // syncsPerTransfer is how many syncs each step of a transfer may take.

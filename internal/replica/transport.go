@@ -68,10 +68,11 @@ var (
 
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := t.checkDisk(); err != nil {
-		return err
-	}
-	if !isHeartbeat(args) {
+	if isHeartbeat(args) {
+		if err := t.checkDisk(); err != nil {
+			return err
+		}
+	} else {
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
 			return err
 		}
@@ -110,7 +111,7 @@ func (t *transport) hasLeft(term uint64) bool {
 
 // checkDisk fails if this node's disk does not allow it to act as the leader.
 func (t *transport) checkDisk() error {
-	if t.node.stalled.Load() {
+	if t.node.stalled.Load() || t.node.leader.isolated.Load() {
 		return errStalled
 	}
 	return t.node.disk.BackgroundError()
@@ -164,7 +165,7 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		term := local.CurrentTerm()
 		if a, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && (a.Term > term || a.Term == term && local.State() != raft.Follower) {
 			if local.State() != raft.Leader || t.node.stalled.Load() {
-				t.node.leader.observe(leader{id: raft.ServerID(a.ID), term: a.Term, address: string(a.Addr)})
+				t.node.leader.observeHeartbeat(leader{id: raft.ServerID(a.ID), term: a.Term, address: string(a.Addr)})
 			}
 			rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term, LastLog: local.LastIndex()}, nil)
 			return
@@ -231,7 +232,7 @@ func (t *transport) isUnreachable(id raft.ServerID) bool { return t.reachableAga
 func (t *transport) waitUntilReachable(id raft.ServerID, term uint64) error {
 	for {
 		reachable := t.reachableAgain(id)
-		if reachable == nil {
+		if reachable == nil && !t.node.leader.isolated.Load() { // failures would make raft back off
 			return nil
 		}
 		select {

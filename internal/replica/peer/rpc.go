@@ -109,6 +109,16 @@ func (n *Network) AboutDisk(member Endpoint, timeout time.Duration) (*peerpb.Abo
 	return n.about(member, timeout, &peerpb.AboutRequest{ProbeDisk: true})
 }
 
+// AboutVia requests a member's state through a relay, which shows that the two can reach each other.
+// If the relay's build does not pass requests on, it asks the member directly.
+func (n *Network) AboutVia(relay, member Endpoint, timeout time.Duration, probeDisk bool) (*peerpb.AboutResponse, error) {
+	about, err := Call(n, relay, timeout, peerpb.PeerServiceClient.About, &peerpb.AboutRequest{ProbeDisk: probeDisk, RelayTo: string(member.ID)})
+	if err == nil && about.GetNodeId() != string(member.ID) {
+		return n.about(member, timeout, &peerpb.AboutRequest{ProbeDisk: probeDisk})
+	}
+	return about, err
+}
+
 func (n *Network) about(member Endpoint, timeout time.Duration, request *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
 	about, err := Call(n, member, timeout, peerpb.PeerServiceClient.About, request)
 	if err == nil && about.GetNodeId() != string(member.ID) {

@@ -107,7 +107,10 @@ func (x *TermResponse) GetTerm() uint64 {
 type AboutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Asks a member whose disk is idle to write to it first, so that sync_nanos is fresh.
-	ProbeDisk     bool `protobuf:"varint,1,opt,name=probe_disk,json=probeDisk,proto3" json:"probe_disk,omitempty"`
+	ProbeDisk bool `protobuf:"varint,1,opt,name=probe_disk,json=probeDisk,proto3" json:"probe_disk,omitempty"`
+	// The ID of another member to pass the request on to. Builds that do not know this
+	// field respond with their own state.
+	RelayTo       string `protobuf:"bytes,2,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +150,13 @@ func (x *AboutRequest) GetProbeDisk() bool {
 		return x.ProbeDisk
 	}
 	return false
+}
+
+func (x *AboutRequest) GetRelayTo() string {
+	if x != nil {
+		return x.RelayTo
+	}
+	return ""
 }
 
 type AboutResponse struct {
@@ -475,10 +485,11 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\x1bdistlock/peer/v1/peer.proto\x12\x10distlock.peer.v1\"\r\n" +
 	"\vTermRequest\"\"\n" +
 	"\fTermResponse\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x04R\x04term\"-\n" +
+	"\x04term\x18\x01 \x01(\x04R\x04term\"H\n" +
 	"\fAboutRequest\x12\x1d\n" +
 	"\n" +
-	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\"\xe3\x03\n" +
+	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\x12\x19\n" +
+	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"\xe3\x03\n" +
 	"\rAboutResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x18\n" +

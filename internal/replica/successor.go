@@ -1,0 +1,42 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
+)
+
+// successors is rankSuccessors for this node's voters and log.
+func (c *core) successors(answers map[raft.ServerID]*peerpb.AboutResponse) []raft.Server {
+	last := c.raft.LastIndex()
+	return rankSuccessors(voters(c.configuration().Servers), answers, c.raft.CurrentTerm(), last-min(c.maxLag(), last))
+}
+
+// rankSuccessors returns the voters that have answered, and have reached the leader's term and minIndex.
+// The best next leader comes first: one whose disk is not much slower than the fastest, then the one
+// with the longest log, because only that one is sure to win, and then the one with the fastest disk.
+func rankSuccessors(voters []raft.Server, answers map[raft.ServerID]*peerpb.AboutResponse, term, minIndex uint64) []raft.Server {
+	ranked := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
+		about := answers[s.ID]
+		return about == nil || about.GetTerm() < term || about.GetLastIndex() < minIndex
+	})
+	if len(ranked) == 0 {
+		return nil
+	}
+	// Older builds do not measure their disks. They rank behind a fast disk and ahead of a slow one.
+	syncTime := func(s raft.Server) time.Duration { return cmp.Or(syncTimeOf(answers[s.ID]), slowSync) }
+	bySyncTime := func(a, b raft.Server) int { return cmp.Compare(syncTime(a), syncTime(b)) }
+	slices.SortStableFunc(ranked, bySyncTime)
+	fast := 1
+	for fast < len(ranked) && !isMuchSlower(syncTime(ranked[fast]), syncTime(ranked[0])) {
+		fast++
+	}
+	slices.SortStableFunc(ranked[:fast], func(a, b raft.Server) int {
+		return cmp.Compare(answers[b.ID].GetLastIndex(), answers[a.ID].GetLastIndex())
+	})
+	return ranked
+}
