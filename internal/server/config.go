@@ -120,6 +120,12 @@ type Config struct {
 	adjustReplica func(*replica.Config)
 }
 
+// AdjustReplica lets a test change the replica's configuration before it is opened.
+func (c *Config) AdjustReplica(f func(*replica.Config)) { c.adjustReplica = f }
+
+// Replica lets a test inspect the server's replica, which is nil for an in-memory server.
+func (s *Server) Replica() *replica.Replica { return s.replica }
+
 // Defaults returns the fields whose default is not their zero value.
 func Defaults() Config {
 	return Config{

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/distlock/distlock/internal/metrics"
-	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -19,7 +18,6 @@ const (
 )
 
 func (c *Config) SetDiskSpace(f func(dir string) (free, size uint64)) { c.diskSpace = f }
-func (c *Config) AdjustReplica(f func(*replica.Config))               { c.adjustReplica = f }
 
 func (s *Server) Draining() *atomic.Bool          { return &s.draining }
 func (s *Server) Log() lease.Log                  { return s.log }
@@ -27,7 +25,6 @@ func (s *Server) SetLog(log lease.Log)            { s.log = log }
 func (s *Server) Manager() *lease.Manager         { return s.manager }
 func (s *Server) PolicyHash() string              { return s.access.policy.Load().Hash() }
 func (s *Server) Ready(ctx context.Context) error { return s.ready(ctx) }
-func (s *Server) Replica() *replica.Replica       { return s.replica }
 func (s *Server) Store() *lease.Store             { return s.store }
 func (s *Server) Usage() []metrics.Limit          { return s.usage() }
 

@@ -3,7 +3,7 @@
 // a memnet connection does not.
 //
 // All tests in a process share the network, as they would share the loopback interface. Port 0
-// picks the least recently used port.
+// picks the least recently used port. A test that injects faults makes its own Network.
 package memnet
 
 import (
@@ -62,7 +62,11 @@ func Listen(_, address string) (net.Listener, error) {
 	if at.Port() == 0 {
 		at = netip.AddrPortFrom(at.Addr(), newPort())
 	}
-	l := &listener{at: at, accepted: make(chan net.Conn, backlog), closed: make(chan struct{})}
+	l := newListener(at, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		delete(listeners, at)
+	})
 	mu.Lock()
 	defer mu.Unlock()
 	if listeners[at] != nil {
@@ -145,6 +149,12 @@ type listener struct {
 	accepted chan net.Conn
 	closed   chan struct{}
 	once     sync.Once
+	unbind   func()   // frees the address
+	owner    *Process // nil on the shared network
+}
+
+func newListener(at netip.AddrPort, unbind func()) *listener {
+	return &listener{at: at, accepted: make(chan net.Conn, backlog), closed: make(chan struct{}), unbind: unbind}
 }
 
 // Accept implements net.Listener.
@@ -165,9 +175,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // Close implements net.Listener. It also closes connections that were not accepted.
 func (l *listener) Close() error {
 	l.once.Do(func() {
-		mu.Lock()
-		delete(listeners, l.at)
-		mu.Unlock()
+		l.unbind()
 		close(l.closed)
 		for {
 			select {

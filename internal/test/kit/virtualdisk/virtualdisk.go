@@ -1,7 +1,8 @@
-// Package virtualdisk delays the syncs of a server that runs in a synctest bubble.
+// Package virtualdisk delays the syncs of a server that runs in a synctest bubble, and cuts its power.
 package virtualdisk
 
 import (
+	"os"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -37,6 +38,15 @@ func (d *Disk) Repair() (previous time.Duration) {
 	previous = d.Set(0)
 	synctest.Wait()
 	return previous
+}
+
+// CutPower copies to the new directory image what a power cut would leave of the server's directory: the
+// writes that still wait for their sync are lost. Restart the server from the image. The old server cannot be
+// killed, so disconnect it first; CutPower repairs its disk so that it can shut down.
+func (d *Disk) CutPower(dir, image string) error {
+	synctest.Wait()
+	defer d.Repair()
+	return os.CopyFS(image, os.DirFS(dir))
 }
 
 func (d *Disk) sync() {
