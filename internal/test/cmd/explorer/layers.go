@@ -52,6 +52,7 @@ var layers = append([]layer{
 	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
 	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
 	test("disks", 6, time.Minute, "internal/replica", "TestRandomDisks"),
+	test("stack", 25, time.Minute, "internal/test/suite/stack", "TestOverlappingFaults"),
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
 	test("believe five", 12, time.Minute, "internal/test/suite/faults", "TestFiveMembers"),

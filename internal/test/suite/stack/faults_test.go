@@ -1,0 +1,332 @@
+package stack
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock/lease"
+)
+
+// injector is the part of the world that chooses faults.
+type injector struct {
+	kinds     []kind        // those of this run
+	meanGap   time.Duration // between two faults
+	replacing replacing
+}
+
+// chooseFaults enables a few kinds of faults. A run with all of them would rarely get far with any.
+func (w *world) chooseFaults() {
+	all := []kind{slowDisk, hungDisk, unevenDisks, allDisks, powerCut, blackout, killed, stopped, paused, partition, clientCut, forgotten, transfer, replacement}
+	w.kinds = shuffled(w.rand, all)[:pick(w.rand, 2, 3, 3, 4, 5, 8)]
+	w.meanGap = pick(w.rand, time.Second, 3*time.Second, 6*time.Second)
+}
+
+func (w *world) current() moment {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.timeline[len(w.timeline)-1]
+}
+
+// change adds a moment to the timeline.
+func (w *world) change(edit func(*moment)) {
+	next := w.current()
+	next.at, next.faults, next.voters = w.now(), slices.Clone(next.faults), slices.Clone(next.voters)
+	edit(&next)
+	w.network.SetLinks(next.link)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.timeline = append(w.timeline, next)
+}
+
+func (w *world) injectFaults(d time.Duration) {
+	for end := w.now() + d; w.now() < end && !w.failed(); {
+		w.inject(pick(w.rand, w.kinds...))
+		w.reconcile()
+		w.advance(time.Duration(w.rand.ExpFloat64() * float64(w.meanGap)))
+	}
+}
+
+// inject begins one fault. Half of them hit the leader.
+func (w *world) inject(k kind) {
+	r, names := w.rand, w.inService()
+	target := pick(r, names...)
+	if leader := w.current().leader; r.IntN(2) == 0 && leader != "" {
+		target = leader
+	}
+	lasts := between(r, tick, pick(r, time.Second, 5*time.Second, 20*time.Second, time.Minute))
+	f := fault{kind: k, until: w.now() + lasts}
+	switch k {
+	case slowDisk:
+		f.syncs = map[string]time.Duration{target: between(r, fastSync, pick(r, slowSync, 3*time.Second))}
+	case hungDisk:
+		f.syncs = map[string]time.Duration{target: hangs}
+	case unevenDisks:
+		f.syncs = w.unevenSyncs(names)
+	case allDisks:
+		f.syncs = make(map[string]time.Duration)
+		syncTime := pick(r, hangs, between(r, slowSync, 5*time.Second))
+		for _, name := range names {
+			f.syncs[name] = syncTime
+		}
+	case partition:
+		side := append(shuffled(r, names)[:r.IntN(len(names)/2)], target)
+		f.cuts = w.cutsBetween(side, slices.DeleteFunc(names, func(name string) bool { return slices.Contains(side, name) }))
+	case clientCut:
+		f.cuts = w.cutsBetween([]string{pick(r, w.clientHosts...)}, append(shuffled(r, names)[:r.IntN(len(names))], target))
+	case forgotten:
+		f.host, f.until = pick(r, target, pick(r, w.clientHosts...)), w.now()
+	case transfer:
+		w.transferTo(pick(r, names...))
+		return
+	case replacement:
+		w.beginReplacement(target)
+		return
+	case blackout:
+		for _, name := range names {
+			w.begin(fault{kind: powerCut, host: name, until: w.now() + between(r, 0, 3*time.Second)})
+		}
+		return
+	default:
+		f.host = target
+	}
+	w.begin(f)
+}
+
+func (w *world) inService() (names []string) {
+	for _, m := range w.members {
+		if m.inService {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
+
+func (w *world) unevenSyncs(names []string) map[string]time.Duration {
+	syncs, slowest := make(map[string]time.Duration), pick(w.rand, 100*time.Millisecond, slowSync, slowSync)
+	for _, name := range names {
+		syncs[name] = between(w.rand, fastSync, slowest)
+	}
+	return syncs
+}
+
+// cutsBetween separates two groups of hosts: in both directions or in one, and from all of the second group or from one.
+func (w *world) cutsBetween(these, those []string) (cuts []link) {
+	direction := pick(w.rand, "both", "both", "out", "in")
+	if w.rand.IntN(4) == 0 {
+		those = []string{pick(w.rand, those...)}
+	}
+	for _, a := range these {
+		for _, b := range those {
+			if direction != "in" {
+				cuts = append(cuts, link{a, b})
+			}
+			if direction != "out" {
+				cuts = append(cuts, link{b, a})
+			}
+		}
+	}
+	return cuts
+}
+
+func (w *world) begin(f fault) {
+	w.notef("+ %v", f)
+	w.change(func(m *moment) { m.faults = append(m.faults, f) })
+	switch f.kind {
+	case powerCut, killed:
+		w.kill(w.member(f.host), f.kind == powerCut)
+	case stopped:
+		if p := w.member(f.host).process; p != nil {
+			p.stopping = true
+			p.stop()
+		}
+	case forgotten:
+		w.network.Forget(f.host)
+	}
+}
+
+func (w *world) endFaults(ends func(fault) bool) {
+	var remaining []fault
+	faults := w.current().faults
+	for _, f := range faults {
+		if w.isStillStopping(f) || !ends(f) {
+			remaining = append(remaining, f)
+		} else {
+			w.notef("- %v", f)
+		}
+	}
+	if len(remaining) < len(faults) {
+		w.change(func(m *moment) { m.faults = remaining })
+	}
+}
+
+func (w *world) isStillStopping(f fault) bool {
+	if f.kind != stopped {
+		return false
+	}
+	p := w.member(f.host).process
+	return p != nil && p.stopping
+}
+
+// transferTo asks for a leadership transfer, as an operator would.
+func (w *world) transferTo(name string) {
+	const timeout = 2 * time.Second
+	w.begin(fault{kind: transfer, host: name, until: w.now() + timeout})
+	w.tasks.Go(func() {
+		ctx, cancel := context.WithTimeout(w.ctx, timeout)
+		defer cancel()
+		_, err := w.operator.Admin().TransferLeadership(ctx, name)
+		w.notef("the transfer to %s returned %v", name, err)
+	})
+}
+
+// replacing is the state of the replacement of a member. There is at most one at a time.
+type replacing struct {
+	old, joining, leaving string
+	count                 int
+	removed               chan struct{} // closed once the cluster has confirmed the removal
+	suspended             bool          // no removal begins, because a check relies on the voters
+}
+
+// beginReplacement starts a new member, which joins through a random voter.
+func (w *world) beginReplacement(old string) {
+	now, r := w.current(), &w.replacing
+	if now.changing != "" || r.old != "" || r.count == spares {
+		return
+	}
+	m := w.members[len(w.members)-spares+r.count]
+	through := pick(w.rand, now.voters...)
+	m.inService, m.join = true, w.member(through).client.String()
+	r.old, r.joining, r.count = old, m.name, r.count+1
+	w.notef("%s joins through %s to replace %s", m.name, through, old)
+	w.change(func(next *moment) { next.changing = m.name })
+}
+
+// continueReplacement removes the old member once the new one is a voter, as the manual says.
+func (w *world) continueReplacement() {
+	switch r := &w.replacing; {
+	case r.suspended:
+	case r.joining != "":
+		joined := w.member(r.joining).replica()
+		if joined == nil || joined.Role() != lease.RoleVoter {
+			return
+		}
+		w.notef("%s is a voter; removing %s", r.joining, r.old)
+		w.change(func(m *moment) {
+			m.voters, m.changing = append(slices.DeleteFunc(m.voters, func(name string) bool { return name == r.old }), r.joining), r.old
+		})
+		if w.rand.IntN(2) == 0 {
+			w.transferTo(r.joining)
+		}
+		old, removed := r.old, make(chan struct{})
+		r.joining, r.leaving, r.removed = "", old, removed
+		w.tasks.Go(func() { w.remove(old, removed) })
+	case r.leaving != "" && isClosed(r.removed):
+		w.notef("%s was removed", r.leaving)
+		m := w.member(r.leaving)
+		m.inService = false
+		w.kill(m, false)
+		w.change(func(m *moment) { m.changing = "" })
+		r.old, r.leaving = "", ""
+	}
+}
+
+// remove retries until the member is removed, and then closes removed.
+func (w *world) remove(name string, removed chan<- struct{}) {
+	for sleep(w.ctx, time.Second) {
+		if w.operator.Admin().RemoveMember(w.ctx, name) == nil {
+			close(removed)
+			return
+		}
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// healMajority ends the faults of a random majority and of the clients, and returns that majority. Its
+// disks may be slow. The other members keep their faults until the recovery has been checked.
+func (w *world) healMajority() (healthy []string) {
+	now := w.current()
+	healthy = shuffled(w.rand, now.voters)
+	if w.rand.IntN(4) > 0 { // leave out the members with the worst faults
+		slices.SortStableFunc(healthy, func(a, b string) int { return now.severity(a) - now.severity(b) })
+	}
+	healthy = healthy[:now.majority()]
+	w.notef("healing %v", healthy)
+	isHealthy := func(host string) bool { return slices.Contains(healthy, host) || slices.Contains(w.clientHosts, host) }
+	var remaining []fault
+	for _, f := range now.faults {
+		if f, remains := f.without(isHealthy); remains || w.isStillStopping(f) {
+			remaining = append(remaining, f)
+		}
+	}
+	if slices.Contains(w.kinds, unevenDisks) || slices.Contains(w.kinds, slowDisk) {
+		remaining = append(remaining, fault{kind: unevenDisks, syncs: w.unevenSyncs(healthy), until: hangs})
+	}
+	w.notef("remaining: %v", remaining)
+	w.change(func(m *moment) { m.faults = remaining })
+	w.reconcile()
+	return healthy
+}
+
+// severity counts the ways in which a member is impaired.
+func (m moment) severity(member string) (n int) {
+	for _, other := range m.voters {
+		if !m.connects(member, other) {
+			n++
+		}
+	}
+	if m.syncTime(member) > slowSync {
+		n += len(m.voters)
+	}
+	return n
+}
+
+// without returns the part of a fault that spares the healthy hosts, made permanent, and whether there is one.
+func (f fault) without(isHealthy func(host string) bool) (rest fault, remains bool) {
+	if f.kind == transfer || f.kind == forgotten || isHealthy(f.host) {
+		f.until = 0
+		return f, f.kind == transfer
+	}
+	rest = fault{kind: f.kind, host: f.host, until: hangs}
+	for name, syncTime := range f.syncs {
+		if rest.syncs == nil {
+			rest.syncs = make(map[string]time.Duration)
+		}
+		if !isHealthy(name) {
+			rest.syncs[name] = syncTime
+		}
+	}
+	for _, l := range f.cuts {
+		if !isHealthy(l.from) || !isHealthy(l.to) {
+			rest.cuts = append(rest.cuts, l)
+		}
+	}
+	return rest, rest.host != "" || len(rest.syncs)+len(rest.cuts) > 0
+}
+
+// resumeFaults gives the faults that healMajority made permanent an end again.
+func (w *world) resumeFaults() {
+	w.change(func(m *moment) {
+		for i := range m.faults {
+			m.faults[i].until = min(m.faults[i].until, w.now()+between(w.rand, 0, 20*time.Second))
+		}
+	})
+}
+
+func (w *world) healAll() {
+	w.notef("healing all")
+	w.change(func(m *moment) {
+		for i := range m.faults {
+			m.faults[i].until = 0
+		}
+	})
+	w.advance(tick)
+}

@@ -1,0 +1,204 @@
+// Package stack explores the whole stack under faults that overlap. Real servers with default
+// settings and real Go clients run in virtual time:
+//
+//	faults -> timeline -> cluster (processes, disks, links) <- workload (clients)
+//	             |                    |                           |
+//	          promise           recovery checks          invariants.History
+//
+// A seed repeats its choices, but not the scheduling of goroutines. A paused member only loses
+// its network, because its goroutines and timers cannot be stopped. All clocks run at one rate.
+package stack
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+)
+
+var (
+	showLogs  = flag.Bool("logs", false, "print the logs of the servers and clients with a failure")
+	keepGoing = flag.Bool("keep-going", false, "report every failing seed, instead of stopping at the first")
+)
+
+func TestOverlappingFaults(t *testing.T) {
+	if !explore.Long() {
+		return
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, and each collection shrinks stacks that grow again
+	failed := 0
+	for seed := range explore.Seeds(t, 0) {
+		report := play(t, seed)
+		switch {
+		case report == "":
+		case *keepGoing:
+			failed++
+			fmt.Printf("%sto replay this seed: %s\n\n", report, explore.Command(t, seed))
+		default:
+			t.Error(report)
+		}
+	}
+	if failed > 0 {
+		t.Errorf("%d seeds failed", failed)
+	}
+}
+
+// play runs one seed, and returns the report of its failure or "".
+func play(t *testing.T, seed uint64) (report string) {
+	defer func() {
+		// Raft never answers some requests once it has stopped. Only the exit of a process ends those goroutines.
+		if p := recover(); p != nil && !strings.Contains(fmt.Sprint(p), "main bubble goroutine has exited") {
+			panic(p)
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, seed)
+		defer w.close()
+		w.run()
+		report = w.report()
+	})
+	return report
+}
+
+// world is one run. Only the test's goroutine injects faults and uses rand.
+type world struct {
+	t       *testing.T
+	seed    uint64
+	rand    *rand.Rand
+	began   time.Time
+	dir     string
+	network *memnet.Network
+	history invariants.History
+	ctx     context.Context // ends the workload
+	cancel  context.CancelFunc
+	tasks   sync.WaitGroup // the workload
+	servers sync.WaitGroup
+
+	cluster
+	injector
+	workload
+
+	mu       sync.Mutex
+	timeline timeline
+	trace    []string
+	failure  string // the first one
+}
+
+func newWorld(t *testing.T, seed uint64) *world {
+	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir()}
+	w.ctx, w.cancel = context.WithCancel(context.Background())
+	w.network = memnet.NewNetwork(pick(w.rand, 100*time.Microsecond, 500*time.Microsecond, 2*time.Millisecond))
+	return w
+}
+
+// run alternates between faults and a partial recovery, and ends with a full one.
+func (w *world) run() {
+	w.chooseFaults()
+	w.startCluster(pick(w.rand, 3, 3, 5))
+	w.startWorkload()
+	w.advance(between(w.rand, time.Second, 4*time.Second))
+	for range pick(w.rand, 1, 2, 3) {
+		w.injectFaults(between(w.rand, 5*time.Second, 40*time.Second))
+		w.checkRecovery(w.healMajority())
+	}
+	w.healAll()
+	w.checkRecovery(nil)
+	w.cancel()
+	w.tasks.Wait()
+	w.checkHistory()
+}
+
+// tick is how often faults end and the leader is observed.
+const tick = 50 * time.Millisecond
+
+// advance lets time pass, unless the run has failed.
+func (w *world) advance(d time.Duration) {
+	for end := w.now() + d; w.now() < end && !w.failed(); {
+		time.Sleep(min(tick, end-w.now()))
+		w.endFaults(func(f fault) bool { return f.until <= w.now() })
+		w.reconcile()
+		w.continueReplacement()
+	}
+}
+
+func (w *world) close() {
+	w.cancel()
+	w.tasks.Wait()
+	for _, m := range w.members {
+		w.kill(m, false)
+	}
+	for _, c := range w.clients {
+		w.tasks.Go(func() { c.Close() })
+	}
+	w.tasks.Wait()
+	w.servers.Wait()
+}
+
+func (w *world) now() time.Duration { return time.Since(w.began) }
+
+// notef adds a line to the report.
+func (w *world) notef(format string, args ...any) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.failure == "" {
+		w.trace = append(w.trace, fmt.Sprintf("%8.3f ", w.now().Seconds())+fmt.Sprintf(format, args...))
+	}
+}
+
+// failf ends the run.
+func (w *world) failf(format string, args ...any) {
+	w.notef("FAILED")
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.failure == "" {
+		w.failure = fmt.Sprintf(format, args...)
+	}
+}
+
+func (w *world) failed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.failure != ""
+}
+
+func (w *world) report() string {
+	if !w.failed() {
+		return ""
+	}
+	members := w.describeMembers()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return fmt.Sprintf("seed %d: %s\n%s\n%s", w.seed, w.failure, strings.Join(w.trace, "\n"), members)
+}
+
+func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
+func shuffled[T any](r *rand.Rand, list []T) (result []T) {
+	for _, i := range r.Perm(len(list)) {
+		result = append(result, list[i])
+	}
+	return result
+}
+
+func between(r *rand.Rand, least, most time.Duration) time.Duration {
+	return (least + time.Duration(r.Int64N(int64(most-least)))).Truncate(time.Millisecond)
+}
+
+// sleep returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

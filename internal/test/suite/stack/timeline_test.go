@@ -1,0 +1,121 @@
+package stack
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+)
+
+type kind string
+
+const (
+	slowDisk    kind = "slow disk"
+	hungDisk    kind = "hung disk"
+	unevenDisks kind = "uneven disks"
+	allDisks    kind = "all disks stall"
+	powerCut    kind = "power cut"
+	blackout    kind = "blackout" // a power cut of every member
+	killed      kind = "kill"
+	stopped     kind = "stop" // as by SIGTERM
+	paused      kind = "pause"
+	partition   kind = "partition"        // between members
+	clientCut   kind = "client partition" // between a client and members
+	forgotten   kind = "forgotten connections"
+	transfer    kind = "transfer"
+	replacement kind = "replacement"
+)
+
+const (
+	fastSync = time.Millisecond
+	slowSync = 800 * time.Millisecond // the slowest with which the manual promises a timely failover
+	hangs    = time.Hour
+)
+
+// fault is one fault, which does not change once it has begun.
+type fault struct {
+	kind  kind
+	host  string                   // "" for a fault of disks or links
+	syncs map[string]time.Duration // by member
+	cuts  []link
+	until time.Duration
+}
+
+type link struct{ from, to string }
+
+func (l link) String() string { return l.from + ">" + l.to }
+
+func (f fault) String() string {
+	switch {
+	case f.syncs != nil:
+		return fmt.Sprintf("%s %v", f.kind, f.syncs)
+	case f.cuts != nil:
+		return fmt.Sprintf("%s %v", f.kind, f.cuts)
+	}
+	return fmt.Sprintf("%s %s", f.kind, f.host)
+}
+
+// moment is the state of the world from one change to the next.
+type moment struct {
+	at       time.Duration
+	faults   []fault
+	leader   string   // of the highest term; "" for none
+	voters   []string // without changing
+	changing string   // a member that is being added or removed, and so may be a voter
+}
+
+// timeline is in order of time.
+type timeline []moment
+
+// during returns the moments that overlap a period.
+func (t timeline) during(from, to time.Duration) timeline {
+	for len(t) > 1 && t[1].at <= from {
+		t = t[1:]
+	}
+	for len(t) > 1 && t[len(t)-1].at > to {
+		t = t[:len(t)-1]
+	}
+	return t
+}
+
+func (m moment) has(host string, kinds ...kind) bool {
+	return slices.ContainsFunc(m.faults, func(f fault) bool { return f.host == host && slices.Contains(kinds, f.kind) })
+}
+
+func (m moment) isDown(member string) bool { return m.has(member, powerCut, killed, stopped) }
+
+func (m moment) syncTime(member string) time.Duration {
+	slowest := fastSync
+	for _, f := range m.faults {
+		slowest = max(slowest, f.syncs[member])
+	}
+	return slowest
+}
+
+func (m moment) link(from, to string) memnet.Link {
+	state := memnet.Up
+	for _, f := range m.faults {
+		atEitherEnd := f.host == from || f.host == to
+		switch {
+		case slices.Contains(f.cuts, link{from, to}), f.kind == powerCut && atEitherEnd:
+			return memnet.Down
+		case f.kind == paused && atEitherEnd:
+			state = memnet.Stalled
+		}
+	}
+	return state
+}
+
+// connects reports whether two hosts run and reach each other.
+func (m moment) connects(a, b string) bool {
+	return !m.isDown(a) && !m.isDown(b) && m.link(a, b) == memnet.Up && m.link(b, a) == memnet.Up
+}
+
+// majority returns how many of the voters are a majority, whether or not the changing member is one.
+func (m moment) majority() int {
+	if m.changing != "" {
+		return (len(m.voters)+1)/2 + 1
+	}
+	return len(m.voters)/2 + 1
+}

@@ -1,0 +1,205 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"google.golang.org/grpc"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/invariants"
+)
+
+var ttls = []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second}
+
+// workload is the part of the world that runs the clients.
+type workload struct {
+	clients     []*client.Client
+	clientHosts []string       // those that faults may hit
+	operator    *client.Client // no fault hits its host
+	watchers    []*watcher
+	recorder    recorder
+}
+
+// user is a client on a host of its own.
+type user struct {
+	*client.Client
+	host string
+	id   int
+}
+
+// connect returns a client that knows all members, in random order after the first.
+func (w *world) connect(host string, first *member) user {
+	endpoints := []string{first.client.String()}
+	for _, m := range shuffled(w.rand, w.members) {
+		if m != first {
+			endpoints = append(endpoints, m.client.String())
+		}
+	}
+	sockets := w.network.Start(host)
+	dialer := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		return sockets.DialContext(ctx, "tcp", address)
+	})
+	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(dialer),
+		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.clients = append(w.clients, c)
+	return user{c, host, len(w.clients)}
+}
+
+func (w *world) startWorkload() {
+	voters := w.current().voters
+	newUser := func(host string) user {
+		w.clientHosts = append(w.clientHosts, host)
+		return w.connect(host, w.member(pick(w.rand, voters...)))
+	}
+	spawn := func(task func(r *rand.Rand)) {
+		r := rand.New(rand.NewPCG(w.rand.Uint64(), 0))
+		w.tasks.Go(func() { task(r) })
+	}
+	w.operator = w.connect("operator", w.members[0]).Client
+	rival, script := newUser("rival"), newUser("script")
+	for _, holder := range []user{newUser("holder1"), newUser("holder2")} {
+		for _, ttl := range ttls {
+			name := fmt.Sprint(holder.host, "/", ttl)
+			spawn(func(r *rand.Rand) { w.hold(r, holder, name, ttl, hangs) })
+			spawn(func(r *rand.Rand) { sleep(w.ctx, ttl/3); w.hold(r, rival, name, pick(r, ttls...), time.Second) })
+		}
+	}
+	if pause := pick(w.rand, 0, 500*time.Millisecond, 3*time.Second); pause > 0 { // without it, the disks are idle
+		spawn(func(r *rand.Rand) { w.hold(r, rival, "busy", 10*time.Second, pause) })
+		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", 10*time.Second, pause) })
+	}
+	spawn(func(r *rand.Rand) { w.renewByHand(r, script) })
+	for _, name := range voters {
+		x := &watcher{user: w.connect("watcher-"+name, w.member(name))}
+		w.watchers, w.clientHosts = append(w.watchers, x), append(w.clientHosts, x.host)
+		w.tasks.Go(func() { w.watch(x) })
+	}
+}
+
+// hold acquires a lock again and again, and holds it for a random time of up to longest.
+func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Duration) {
+	for sleep(w.ctx, between(r, 0, time.Second)) {
+		var held atomic.Pointer[client.Lock]
+		var renewed atomic.Int64 // when the last acknowledged renewal was sent
+		onRenew := func(deadline time.Time) {
+			if lock := held.Load(); lock != nil {
+				sent := deadline.Sub(w.began) - (ttl - ttl/6)
+				renewed.Store(int64(sent))
+				w.recordRenewal(lock.LeaseID(), sent, ttl)
+				if lock.Err() == nil {
+					w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Believes, Who: u.id, Token: uint64(lock.Token()), Locks: []string{name}, Until: sent + ttl})
+				}
+			}
+		}
+		asked := w.now()
+		lock, err := u.Acquire(w.ctx, name, client.TTL(ttl), client.OnRenew(onRenew))
+		if err != nil {
+			continue
+		}
+		event := invariants.Event{Who: u.id, Request: uint64(lock.Token()), Token: uint64(lock.Token()), Lease: lock.LeaseID(), Locks: []string{name}, Sent: asked}
+		record := func(kind invariants.Kind) {
+			event.At, event.Kind = w.now(), kind
+			w.history.Add(event)
+		}
+		record(invariants.Acquired)
+		held.Store(lock)
+		if lock.Err() == nil {
+			onRenew(lock.Deadline())
+		}
+		select {
+		case <-lock.Done():
+			w.checkLoss(loss{client: u.host, ttl: ttl, renewed: time.Duration(renewed.Load()), at: w.now()}, name, lock.Err())
+		case <-time.After(between(r, 0, longest)):
+		case <-w.ctx.Done():
+		}
+		held.Store(nil)
+		record(invariants.Doubts)
+		if lock.Release(w.ctx) == nil {
+			record(invariants.Released)
+		}
+	}
+}
+
+// renewByHand is a script that keeps a few leases alive with Admin.KeepAlive. Unlike the client's
+// renewer, it is often late, mixes TTLs in a request, and does not wait for the previous response.
+func (w *world) renewByHand(r *rand.Rand, u user) {
+	leases := make([]atomic.Uint64, 6) // 0 if there is none
+	ttlOf := func(i int) time.Duration { return ttls[i%2] }
+	for i := range leases {
+		w.tasks.Go(func() {
+			for sleep(w.ctx, time.Second) {
+				if leases[i].Load() == 0 {
+					id, _ := u.Admin().Grant(w.ctx, ttlOf(i))
+					leases[i].Store(id)
+				}
+			}
+		})
+	}
+	for sleep(w.ctx, between(r, 0, 2*time.Second)) {
+		var ids []uint64
+		chosen := slices.DeleteFunc(r.Perm(len(leases))[:1+r.IntN(3)], func(i int) bool {
+			id := leases[i].Load()
+			if id != 0 {
+				ids = append(ids, id)
+			}
+			return id == 0
+		})
+		if len(ids) == 0 {
+			continue
+		}
+		timeout := between(r, time.Second, 10*time.Second)
+		w.tasks.Go(func() {
+			ctx, cancel := context.WithTimeout(w.ctx, timeout)
+			defer cancel()
+			sent := w.now()
+			granted, err := u.Admin().KeepAlive(ctx, ids...)
+			for k, ttl := range granted {
+				w.recordRenewal(ids[k], sent, ttl)
+			}
+			if gone, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrLeaseGone) {
+				for _, i := range chosen {
+					leases[i].CompareAndSwap(gone.LeaseID, 0)
+				}
+			}
+		})
+	}
+}
+
+// watcher watches all locks.
+type watcher struct {
+	user
+	token atomic.Uint64 // of the last grant that it has seen
+}
+
+// watch checks that a watcher sees every grant, in order, unless it is told that it has missed some.
+func (w *world) watch(x *watcher) {
+	var next, previous uint64 // the next revision, and the previous token
+	for ok := true; ok; ok = sleep(w.ctx, 100*time.Millisecond) {
+		for e, err := range x.Watch(w.ctx, "", next) {
+			switch {
+			case errors.Is(err, client.ErrOutOfRange):
+				next, previous = 0, 0
+			case err != nil:
+			case e.Kind == client.EventGranted:
+				if previous != 0 && uint64(e.Token) != previous+1 {
+					w.failf("WATCH: %s saw token %d after token %d", x.host, e.Token, previous)
+				}
+				next, previous = e.Revision+1, uint64(e.Token)
+				x.token.Store(previous)
+			default:
+				next = e.Revision + 1
+			}
+		}
+	}
+}
