@@ -24,6 +24,10 @@ type expiry struct {
 	due   []ID  // leases whose deadline has passed; propose checks them again
 	pause timer // delays the next expiry batch
 
+	// uncertain is set once an expiry has had an unknown outcome. It may be in the log, even if the
+	// log rejects its retry.
+	uncertain bool
+
 	checkpoints []checkpoint
 	forgetAt    timer
 }
@@ -149,9 +153,10 @@ func (l *loop) takeExpired() []ID {
 
 // retryExpiries requeues leases whose expiry was not committed, for takeExpired to check
 // again. If the expiry is certain never to commit, they may be renewed in the meantime.
-func (l *loop) retryExpiries(list []ID, certain bool) {
+func (l *loop) retryExpiries(list []ID, rejected bool) {
+	l.expiry.uncertain = l.expiry.uncertain || !rejected
 	for _, id := range list {
-		if t := l.leases[id]; t != nil && certain {
+		if t := l.leases[id]; t != nil && !l.expiry.uncertain {
 			t.expiring = false
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // These tests check that the log never gives a lease less time than an acknowledged renewal promised.
@@ -67,3 +69,40 @@ func TestRenewalWaitsForMarkOfUnknownOutcome(t *testing.T) {
 		}
 	})
 }
+
+// TestExpiryOfUnknownOutcomeIsFinal rejects the second attempt at an expiry whose first attempt was applied.
+func TestExpiryOfUnknownOutcomeIsFinal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, l := startScript(t)
+		defer r.stop()
+		job := r.hold("job", 900*time.Millisecond, 1) // too short for a mark
+		time.Sleep(800 * time.Millisecond)
+		l.holding(true, true)
+		time.Sleep(200 * time.Millisecond)
+		renewal := background(func() (KeepAlive, error) { return r.keepAlive(job.Lease) })
+		l.drop(1, true, ErrOutcomeUnknown)
+		retry := l.nextBatch()
+		r.inOneTurn(func() {
+			retry.done(machine.Outcome{}, ErrNotLeader)
+			l.confirms[0](nil)
+		})
+		l.catchUp()
+		if got := <-renewal; got.err == nil {
+			t.Error("the renewal of an expired lease was acknowledged")
+		}
+	})
+}
+
+// inOneTurn blocks the loop while fn runs, so that it handles everything that fn posts before it proposes again.
+func (r *rig) inOneTurn(fn func()) {
+	resume := make(blocker)
+	r.inbox.put(resume)
+	synctest.Wait()
+	fn()
+	close(resume)
+	synctest.Wait()
+}
+
+type blocker chan struct{}
+
+func (b blocker) handle(*loop) { <-b }
