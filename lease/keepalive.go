@@ -92,14 +92,23 @@ func (k *keepAliveTask) clearMarks(l *loop) bool {
 		return false
 	}
 	var marked []ID
+	var refused []ID // they may become renewable before the command commits, so it clears them too
 	renew := func(id ID) {
-		if t := l.leases[id]; t != nil && l.extendLease(t, k.received) && l.marks.leases[id] {
+		switch t := l.leases[id]; {
+		case t == nil:
+		case !l.extendLease(t, k.received):
+			refused = append(refused, id)
+		case l.marks.leases[id]:
 			marked = append(marked, id)
 		}
 	}
 	foreign := l.foreignLeases(&k.Caller, k.Leases)
 	for _, id := range k.Leases {
-		if !foreign[id] && k.rejectOldClient(l, id) == nil {
+		switch {
+		case foreign[id]:
+		case k.rejectOldClient(l, id) != nil:
+			refused = append(refused, id)
+		default:
 			renew(id)
 		}
 	}
@@ -111,7 +120,7 @@ func (k *keepAliveTask) clearMarks(l *loop) bool {
 		}
 	})
 	if marked != nil {
-		l.enqueue(&call{cmd: &machine.Clear{Leases: marked}, extra: &callExtras{renews: &k.confirmation}})
+		l.enqueue(&call{cmd: &machine.Clear{Leases: append(marked, refused...)}, extra: &callExtras{renews: &k.confirmation}})
 	}
 	return marked != nil
 }

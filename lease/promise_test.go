@@ -93,6 +93,54 @@ func TestExpiryOfUnknownOutcomeIsFinal(t *testing.T) {
 	})
 }
 
+// TestLeaseBecomesRenewableDuringClear renews two marked leases in one request. One is expiring when the
+// renewal is confirmed, but the log rejects its expiry.
+func TestLeaseBecomesRenewableDuringClear(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, l := startPipelined(t)
+		defer r.stop()
+		job, late := r.hold("job", 10*time.Second, 1), r.hold("late", 15*time.Second, 2)
+		time.Sleep(9900 * time.Millisecond)
+		l.holding(true, false)
+		time.Sleep(200 * time.Millisecond)
+		both := background(func() ([]KeepAlive, error) { return r.KeepAlive(t.Context(), []ID{job.Lease, late.Lease}) })
+		l.drop(1, false, ErrNotLeader)
+		l.commit()
+		if got := <-both; got.err != nil || got.value[0].Err != nil {
+			t.Fatalf("renewal = %+v, want success", got)
+		}
+		if left := l.left(job.Lease); left != 0 {
+			t.Errorf("mark after an acknowledged renewal = %v, want none", left)
+		}
+	})
+}
+
+// TestRecallEndsDuringClear is the same for an old client, whose lease is not renewed while a hold is recalled.
+func TestRecallEndsDuringClear(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, l := startScript(t)
+		defer r.stop()
+		session, _ := r.GrantLease(t.Context(), GrantLeaseRequest{TTL: 10 * time.Second})
+		job := r.mustAcquire(AcquireRequest{Lease: session.ID, Names: []string{"job"}})
+		late := r.hold("late", 10*time.Second, 1)
+		if err := r.Recall("job", 0, 0, 0); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(6 * time.Second)
+		l.holding(true, false)
+		go r.Release(t.Context(), ReleaseRequest{Lease: job.Lease, Name: "job", Token: job.Token})
+		synctest.Wait()
+		both := background(func() ([]KeepAlive, error) { return r.KeepAlive(t.Context(), []ID{job.Lease, late.Lease}) })
+		l.catchUp()
+		if got := <-both; got.err != nil || got.value[0].Err != nil {
+			t.Fatalf("renewal = %+v, want success", got)
+		}
+		if left := l.left(job.Lease); left != 0 {
+			t.Errorf("mark after an acknowledged renewal = %v, want none", left)
+		}
+	})
+}
+
 // inOneTurn blocks the loop while fn runs, so that it handles everything that fn posts before it proposes again.
 func (r *rig) inOneTurn(fn func()) {
 	resume := make(blocker)
