@@ -345,7 +345,7 @@ func TestBoundsAreExact(t *testing.T) {
 
 func TestBatchSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, l := startScript(t)
+		r, l := startPipelined(t)
 		defer r.stop()
 		l.holding(true, false)
 		first := background(func() (Hold, error) { return r.acquireImplicit("first", time.Hour, 0, 0) })
