@@ -188,7 +188,7 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 	case r.Refusal != nil:
 		c.complete(l, r, l.m.refusalError(r.Refusal))
 	case c.left: // the undo command completes it
-	case c.makesLease() && !l.renewOnRetry(r.Lease):
+	case c.makesLease() && !l.renewOnRetry(r.Lease, serving):
 		c.fail(l, ErrOutcomeUnknown) // its lease is expiring
 	case !r.Waiting && (serving || !r.Ending): // only the leader knows how much time an ending hold has
 		if r.Hold != nil {

@@ -235,11 +235,13 @@ func (c *call) holdOf(e *Event) *machine.Hold {
 // renewOnRetry renews a lease that an earlier attempt created, because that response may have
 // been lost and the client counts the TTL from its retry. A new lease is not in the table yet;
 // its event arms it. renewOnRetry returns false if the lease is expiring.
-func (l *loop) renewOnRetry(id ID) bool {
+func (l *loop) renewOnRetry(id ID, serving bool) bool {
 	t := l.leases[id]
 	if t == nil {
 		return true
 	}
-	delete(l.marks.leases, id) // the machine has removed the mark
+	if serving { // the machine has removed the mark, and no other leader can have logged one since
+		delete(l.marks.leases, id)
+	}
 	return l.extendLease(t, l.now())
 }
