@@ -1,14 +1,18 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/jonboulle/clockwork"
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/lease/machine"
@@ -16,67 +20,151 @@ import (
 
 // chaoticLog is a log with a slow disk that occasionally loses leadership while a batch is in
 // flight, which may or may not take effect. Sometimes it reports only the next gain, not the
-// loss before it.
+// loss before it. It checks that it never gives a lease less time than a client was promised.
 type chaoticLog struct {
 	script
-	rng   *rand.Rand // under mu
-	calm  bool       // under mu: stop losing leadership
+	t     *testing.T
 	group sync.WaitGroup
+	// rough adds stalls that outlast a TTL, rejected batches, and late reports of confirmations
+	// and of leadership changes.
+	rough bool
+
+	// Guarded by mu.
+	rng      *rand.Rand
+	calm     bool          // stop losing leadership
+	previous chan struct{} // closed once the latest batch has its outcome
+	promised map[ID]time.Time
+	givenUp  map[ID]bool // leases that their clients ended, perhaps while a renewal was in flight
+}
+
+// startChaos starts a manager on a chaoticLog. Every fourth seed overlaps even the smallest batches.
+func startChaos(t *testing.T, seed uint64, rough bool) (*rig, *chaoticLog) {
+	l := &chaoticLog{
+		script: script{store: NewStore(0), leadership: make(chan Leadership, 64), term: 1},
+		t:      t, rough: rough, rng: rand.New(rand.NewPCG(seed, 1)), previous: make(chan struct{}),
+		promised: make(map[ID]time.Time), givenUp: make(map[ID]bool),
+	}
+	close(l.previous)
+	l.leadership <- Leadership{Leader: true, Term: 1}
+	cfg := Config{Clock: clockwork.NewRealClock(), Store: l.store, Log: l}
+	if seed%4 == 0 {
+		cfg.Overlap = 1
+	}
+	return startWith(t, cfg), l
+}
+
+// delay returns a time below usual, or below rare for one in four calls of a rough log. The caller must hold mu.
+func (l *chaoticLog) delay(usual, rare time.Duration) time.Duration {
+	if l.rough && !l.calm && l.rng.IntN(4) == 0 {
+		usual = rare
+	}
+	return time.Duration(l.rng.Int64N(int64(usual)))
 }
 
 func (l *chaoticLog) Propose(b machine.Batch, done func(machine.Outcome, error)) {
 	l.mu.Lock()
-	term, took, lost := l.term, time.Duration(l.rng.IntN(30))*time.Millisecond, !l.calm && l.rng.IntN(50) == 0
-	l.mu.Unlock()
+	defer l.mu.Unlock()
+	took, previous, ended := l.delay(30*time.Millisecond, 4*time.Second), l.previous, make(chan struct{})
+	b.Term, l.previous = l.term, ended
 	l.group.Go(func() {
-		if term == 0 {
-			done(machine.Outcome{}, ErrNotLeader)
-			return
-		}
+		defer close(ended)
 		time.Sleep(took)
+		<-previous
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.term == term && !lost {
-			b.Term = term
-			done(l.store.Apply(b), nil)
-			return
+		done(l.decide(b))
+	})
+}
+
+// decide chooses the outcome of a batch. The caller must hold mu.
+func (l *chaoticLog) decide(b machine.Batch) (machine.Outcome, error) {
+	odds := 50
+	if l.rough {
+		odds = 12
+	}
+	switch fault := l.rng.IntN(odds); {
+	case b.Term == 0:
+		return machine.Outcome{}, ErrNotLeader
+	case b.Term != l.term:
+		return machine.Outcome{}, ErrOutcomeUnknown
+	case fault == 0 && !l.calm:
+		if l.rng.IntN(2) == 0 { // whether the batch takes effect is decided before anyone leads again
+			l.apply(b)
 		}
-		// Whether the batch takes effect is decided before anyone leads again.
-		if l.term == term && l.rng.IntN(2) == 0 {
-			b.Term = term
-			l.store.Apply(b)
+		l.nextTerm()
+		return machine.Outcome{}, ErrOutcomeUnknown
+	case fault == 1 && !l.calm && l.rough: // as during a leadership transfer that fails
+		return machine.Outcome{}, ErrNotLeader
+	}
+	return l.apply(b), nil
+}
+
+func (l *chaoticLog) apply(b machine.Batch) machine.Outcome {
+	out := l.store.Apply(b)
+	for _, e := range out.Events {
+		if e.Kind == machine.EventLeaseEnded && e.Cause != machine.EndExpired {
+			l.givenUp[e.Lease] = true
 		}
-		if l.term == term {
-			l.nextTerm()
+	}
+	l.checkPromises()
+	return out
+}
+
+// promise records that a client may rely on a lease until the given time.
+func (l *chaoticLog) promise(id ID, until time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if until.After(l.promised[id]) {
+		l.promised[id] = until
+	}
+	l.checkPromises()
+}
+
+// checkPromises checks that a leader that started now would keep every promise. The caller must hold mu.
+func (l *chaoticLog) checkPromises() {
+	l.store.Read(func(m *machine.Machine) {
+		marks := maps.Collect(m.EachMark)
+		for id, until := range l.promised {
+			ttl, _ := m.TTL(id)
+			if left := time.Duration(cmp.Or(marks[id], ttl)); left < time.Until(until) && !l.givenUp[id] {
+				l.t.Errorf("the log gives lease %d only %v, but its client was promised another %v", id, left, time.Until(until))
+				delete(l.promised, id)
+			}
 		}
-		done(machine.Outcome{}, ErrOutcomeUnknown)
 	})
 }
 
 func (l *chaoticLog) Confirm(term uint64, done func(error)) {
 	l.mu.Lock()
-	took := time.Duration(l.rng.IntN(10)) * time.Millisecond
+	took, late := l.delay(5*time.Millisecond, 500*time.Millisecond), l.delay(5*time.Millisecond, 500*time.Millisecond)
 	l.mu.Unlock()
 	l.group.Go(func() {
 		time.Sleep(took)
+		var err error
 		l.mu.Lock()
-		defer l.mu.Unlock()
 		if l.term != term {
-			done(ErrNotLeader)
-			return
+			err = ErrNotLeader
 		}
-		done(nil)
+		l.mu.Unlock()
+		time.Sleep(late)
+		done(err)
 	})
 }
 
 // nextTerm ends the current term and starts another. The caller must hold mu.
 func (l *chaoticLog) nextTerm() {
-	term := l.term + 1
-	if l.rng.IntN(2) == 0 {
-		l.leadership <- Leadership{}
-	}
-	l.term = term
-	l.leadership <- Leadership{Leader: true, Term: term}
+	term, late := l.term+1, l.delay(time.Millisecond, time.Second)
+	l.term = 0
+	l.group.Go(func() {
+		time.Sleep(late)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.rng.IntN(2) == 0 {
+			l.leadership <- Leadership{}
+		}
+		l.term = term
+		l.leadership <- Leadership{Leader: true, Term: term}
+	})
 }
 
 // TestChaos runs clients that acquire, renew, reconnect, give up and vanish, on a log that
@@ -86,16 +174,83 @@ func TestChaos(t *testing.T) {
 	for seed := range explore.Seeds(t, 50) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { chaos(t, seed) })
+			synctest.Test(t, func(t *testing.T) { renewalChaos(t, seed) })
 		})
 	}
 }
 
+// renewalChaos renews a few leases at random times on a rough log, so that marks come and go.
+func renewalChaos(t *testing.T, seed uint64) {
+	r, l := startChaos(t, seed, true)
+	rng := rand.New(rand.NewPCG(seed, 2))
+	var calls sync.WaitGroup
+	for round := range 10 {
+		requests := make([]AcquireRequest, 2+rng.IntN(3))
+		for i := range requests { // they compete for two locks, so some wait
+			name, ttl := fmt.Sprint(round, "/", rng.IntN(2)), time.Duration(2+rng.IntN(7))*time.Second
+			requests[i] = AcquireRequest{Request: RequestID(10*round + i + 1), Attempt: 1, Names: []string{name}, TTL: ttl, Wait: time.Second << rng.IntN(5)}
+			calls.Go(func() { l.acquire(r, requests[i]) })
+		}
+		for range 20 {
+			time.Sleep(time.Duration(rng.ExpFloat64() * float64(time.Second)))
+			if retried := requests[rng.IntN(len(requests))]; rng.IntN(5) == 0 {
+				calls.Go(func() { l.acquire(r, retried) })
+				continue
+			}
+			renewal := randomRenewal(rng, l.store, requests)
+			calls.Go(func() { l.renew(r, renewal) })
+		}
+	}
+	calls.Wait()
+	l.finish(r)
+}
+
+// randomRenewal returns a renewal of some of the acquisitions, each by its lease or its request ID.
+func randomRenewal(rng *rand.Rand, store *Store, requests []AcquireRequest) *KeepAliveRequest {
+	renewal := &KeepAliveRequest{}
+	store.Read(func(m *machine.Machine) {
+		for _, request := range requests {
+			found, known := m.Find("", 0, request.Request)
+			switch how := rng.IntN(4); {
+			case how == 0:
+				renewal.Requests = append(renewal.Requests, request.Request)
+			case how == 1 && known:
+				renewal.Leases = append(renewal.Leases, found.Lease)
+			}
+		}
+	})
+	return renewal
+}
+
+// acquire sends one attempt, and records what its response promises.
+func (l *chaoticLog) acquire(r *rig, request AcquireRequest) {
+	sent := time.Now()
+	if g, err := r.Acquire(context.Background(), request); err == nil {
+		l.promise(g.Lease, sent.Add(g.TTL))
+	}
+}
+
+// renew sends one renewal, and records what its response promises.
+func (l *chaoticLog) renew(r *rig, renewal *KeepAliveRequest) {
+	sent := time.Now()
+	reply, err := r.Do(context.Background(), renewal)
+	if err != nil {
+		return
+	}
+	for _, k := range reply.KeptAlive.Leases {
+		if k.Err == nil {
+			l.promise(k.Lease, sent.Add(k.TTL))
+		}
+	}
+	for _, k := range reply.KeptAlive.Requests {
+		if k.Err == nil {
+			l.promise(k.Lease, sent.Add(k.TTL))
+		}
+	}
+}
+
 func chaos(t *testing.T, seed uint64) {
-	store := NewStore(0)
-	l := &chaoticLog{script: script{store: store, leadership: make(chan Leadership, 64)}, rng: rand.New(rand.NewPCG(seed, 1))}
-	l.term = 1
-	l.leadership <- Leadership{Leader: true, Term: 1}
-	r := start(t, store, l)
+	r, l := startChaos(t, seed, false)
 
 	var mu sync.Mutex
 	holders := map[string]int{} // the client that considers each lock held
@@ -122,12 +277,18 @@ func chaos(t *testing.T, seed uint64) {
 		rng := rand.New(rand.NewPCG(seed, uint64(id)+100))
 		clients.Go(func() {
 			for i := range 12 {
-				c := &chaosClient{rig: r, rng: rng, id: id, request: RequestID(id*1000 + i + 1), name: fmt.Sprint("lock", rng.IntN(3))}
+				c := &chaosClient{rig: r, log: l, rng: rng, id: id, request: RequestID(id*1000 + i + 1), name: fmt.Sprint("lock", rng.IntN(3))}
 				c.once(hold, unhold)
 			}
 		})
 	}
 	clients.Wait()
+	l.finish(r)
+}
+
+// finish ends the faults, stops the manager, and checks that nothing remains.
+func (l *chaoticLog) finish(r *rig) {
+	t := l.t
 	l.mu.Lock()
 	l.calm = true
 	l.mu.Unlock()
@@ -155,6 +316,7 @@ func chaos(t *testing.T, seed uint64) {
 // chaosClient runs one acquisition from start to finish.
 type chaosClient struct {
 	*rig
+	log     *chaoticLog
 	rng     *rand.Rand
 	id      int
 	request RequestID
@@ -173,6 +335,7 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 	if !time.Now().Before(deadline) {
 		return
 	}
+	c.log.promise(g.Lease, deadline)
 	hold(c.id, c.name, uint64(g.Token))
 	defer unhold(c.name)
 	for range c.rng.IntN(5) {
@@ -187,6 +350,7 @@ func (c *chaosClient) once(hold func(int, string, uint64), unhold func(string)) 
 		switch {
 		case err == nil && list[0].Err == nil:
 			deadline = sent.Add(ttl)
+			c.log.promise(g.Lease, deadline)
 		case err == nil && !errors.Is(list[0].Err, ErrOutcomeUnknown):
 			c.t.Errorf("the lease of %s is gone %v before its time: %v", c.name, time.Until(deadline), list[0].Err)
 			return
