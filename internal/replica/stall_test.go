@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/lease"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
@@ -139,6 +140,32 @@ func TestHungLeaderJudgesByItsSuccessorsLinks(t *testing.T) {
 	})
 }
 
+// TestHungLeaderTestsIdleDisks lets the followers' disks hang after their last write, so they look fast.
+func TestHungLeaderTestsIdleDisks(t *testing.T) {
+	t.Run("all hang", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			renewals := s.renewals()
+			s.hang(s.leader())
+			s.setAll(hangs)
+			time.Sleep(10 * time.Second)
+			wantPauseBelow(t, "renewals", renewals, 200*time.Millisecond)
+		})
+	})
+	t.Run("the best successor's hangs", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 5)
+			old, renewals := s.leader(), s.renewals()
+			s.hang(old)
+			best := old.successors(old.queryOthers(old.servers(), time.Second))[0]
+			s.disks[peer.Name(best.ID)].Set(hangs)
+			time.Sleep(5 * time.Second)
+			s.awaitCommit(100*time.Millisecond, old)
+			wantPauseBelow(t, "renewals", renewals, 300*time.Millisecond)
+		})
+	})
+}
+
 func TestReplacedHungLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDiskScene(t, 3)
@@ -194,16 +221,18 @@ func TestHungLeaderDoesNotBlockElection(t *testing.T) {
 	})
 }
 
-// TestIsolatedHungLeaderResumes covers a leader that nobody can replace, and whose last follower pauses.
+// TestIsolatedHungLeaderResumes covers a leader that nobody can replace, and that loses its majority for a while.
 func TestIsolatedHungLeaderResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newDiskScene(t, 3)
+		s := newDiskScene(t, 5)
 		leader, term := s.leader(), s.term()
-		s.kill(s.nodes[s.others(leader)[0]])
+		others := s.others(leader)
+		s.kill(s.nodes[others[0]])
+		s.kill(s.nodes[others[1]])
 		s.hang(leader)
-		s.isolate(leader.nodeID, true)
-		time.Sleep(20 * time.Second)
-		s.isolate(leader.nodeID, false)
+		s.isolate(others[2], true)
+		time.Sleep(15 * time.Second) // long enough for raft to back off by seconds
+		s.isolate(others[2], false)
 		time.Sleep(2 * time.Second)
 		wantLeaderNamed(t, leader, leader.nodeID)
 		if err := leader.confirm(term); err != nil {
