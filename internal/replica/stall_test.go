@@ -231,7 +231,7 @@ func TestIsolatedHungLeaderResumes(t *testing.T) {
 		s.kill(s.nodes[others[1]])
 		s.hang(leader)
 		s.isolate(others[2], true)
-		time.Sleep(15 * time.Second) // long enough for raft to back off by seconds
+		time.Sleep(15 * time.Second)
 		s.isolate(others[2], false)
 		time.Sleep(2 * time.Second)
 		wantLeaderNamed(t, leader, leader.nodeID)

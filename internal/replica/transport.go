@@ -68,11 +68,10 @@ var (
 
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if isHeartbeat(args) {
-		if err := t.checkDisk(); err != nil {
-			return err
-		}
-	} else {
+	if err := t.checkDisk(); err != nil {
+		return err
+	}
+	if !isHeartbeat(args) {
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
 			return err
 		}
@@ -232,7 +231,7 @@ func (t *transport) isUnreachable(id raft.ServerID) bool { return t.reachableAga
 func (t *transport) waitUntilReachable(id raft.ServerID, term uint64) error {
 	for {
 		reachable := t.reachableAgain(id)
-		if reachable == nil && !t.node.leader.isolated.Load() { // failures would make raft back off
+		if reachable == nil {
 			return nil
 		}
 		select {
