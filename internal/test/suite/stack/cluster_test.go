@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
@@ -117,6 +118,7 @@ func (w *world) start(m *member) {
 		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: w.dataDir(m), SegmentBytes: 64 << 10,
 		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join,
 		Listen: p.sockets.Listen, Dial: p.sockets.DialContext, Logger: w.logger(fmt.Sprint(m.name, "#", m.starts+1)),
+		Clock: &busyClock{Clock: clockwork.NewRealClock(), onBusy: func() { w.notef("%s is in a busy loop", m.name) }},
 	}
 	if m.join == "" {
 		cfg.InitialCluster = w.initialPeers
@@ -136,6 +138,24 @@ func (w *world) start(m *member) {
 		}
 		p.exit <- err
 	})
+}
+
+// busyClock lets time pass for a server that retries without a pause, which would stop virtual time for good.
+type busyClock struct {
+	clockwork.Clock
+	onBusy         func()
+	instant, reads atomic.Int64
+}
+
+func (c *busyClock) Now() time.Time {
+	if now := time.Now().UnixNano(); c.instant.Swap(now) != now {
+		c.reads.Store(0)
+	}
+	if c.reads.Add(1) == 2000 {
+		c.onBusy()
+		time.Sleep(tick)
+	}
+	return time.Now()
 }
 
 // reap handles a server that has exited by itself, or after a stop.
