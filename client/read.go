@@ -135,6 +135,7 @@ func (cs *connections) watch(ctx context.Context, prefix string, from watchPosit
 		// from if the stream breaks before its first event.
 		s, err := conn.admin().Status(bounded, &pb.StatusRequest{})
 		begins := watchPosition{from.revision, cmp.Or(s.GetClusterId(), from.cluster)}
+		earlier := first
 		if err == nil && from.revision == 0 {
 			if first.revision == 0 || first.cluster != begins.cluster {
 				first = watchPosition{s.GetRevision() + 1, begins.cluster}
@@ -148,6 +149,9 @@ func (cs *connections) watch(ctx context.Context, prefix string, from watchPosit
 			_, err = stream.Recv() // the first message arrives immediately and has no events
 		}
 		if err != nil {
+			if toError(err).Reason == reason.NotLeader { // a stale member's revision is not the current one
+				first = earlier
+			}
 			return err
 		}
 		if from.cluster != "" && begins.cluster != from.cluster {

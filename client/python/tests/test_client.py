@@ -598,6 +598,26 @@ def test_watch_survives_token_rotation(distlock_server: str, monkeypatch: pytest
         assert next(iter(client.watch("watched-on", revision))).name == "watched-on"
 
 
+def test_watch_does_not_start_at_a_stale_revision(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The member that reported the first revision rejects the watch, because it is behind the cluster."""
+    with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
+        listen = watch._listen
+
+        async def refuse(*_: Any) -> AsyncIterator[Any]:
+            monkeypatch.setattr(watch, "_listen", accept)
+            await asyncio.to_thread(lambda: other.lock("stale/missed").acquire())
+            raise watch.TransientError("this member is cut off", "NOT_LEADER")
+            yield
+
+        async def accept(*args: Any) -> AsyncIterator[Any]:
+            await asyncio.to_thread(lambda: other.lock("stale/new").acquire())
+            async for batch in listen(*args):
+                yield batch
+
+        monkeypatch.setattr(watch, "_listen", refuse)
+        assert next(iter(client.watch("stale/"))).name == "stale/new"
+
+
 def test_a_leader_is_observed(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
         states = other.observe("leader")

@@ -26,7 +26,8 @@ async def watch(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb
         # This call finds a responsive server and returns the current revision.
         status = await core.call(pb.StatusRequest())
         responding = status.cluster_id or cluster
-        if not start_revision or responding != first:
+        starts_here = not start_revision or responding != first
+        if starts_here:
             first, start_revision = responding, status.revision + 1
         responses, started = _listen(core, prefix, from_revision or start_revision), now()
         try:
@@ -37,8 +38,9 @@ async def watch(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb
                 for event in batch.events:
                     yield event
                 from_revision = batch.revision + 1
-        except (TransientError, UnauthenticatedError):  # the token may have been rotated; the next call will show
-            pass
+        except (TransientError, UnauthenticatedError) as e:  # the token may have been rotated; the next call will show
+            if starts_here and e.reason == "NOT_LEADER":  # a stale member's revision is not the current one
+                start_revision = 0
         finally:
             await responses.aclose()  # type: ignore[attr-defined]
         await asyncio.sleep(backoff.next_pause(waited=now() - started))
