@@ -89,6 +89,8 @@ func details(err error) (*errdetails.ErrorInfo, *pb.Problem) {
 		info.Metadata = map[string]string{"temporary": "true"}
 	case errors.As(err, &notLeader) && notLeader.Hint != "":
 		info.Metadata = map[string]string{"leader": notLeader.Hint}
+	case errors.Is(err, errStale):
+		info.Metadata = map[string]string{"stale": "true"}
 	case errors.As(err, &outside):
 		info.Metadata = map[string]string{"oldest": strconv.FormatUint(outside.Oldest, 10)}
 	case errors.As(err, &other):

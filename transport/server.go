@@ -108,7 +108,7 @@ type Config struct {
 	// which would make requests keep their queue positions if this node is killed.
 	Alone bool
 	// Leaderless limits how long a call waits for a leader, and should cover a few elections.
-	// 0 means 1s.
+	// 0 means 1s. A member that misses events for five times as long ends its watches.
 	Leaderless time.Duration
 	Logger     *zap.Logger
 	// Workers limits the requests that are processed concurrently; 0 means no limit. Requests
@@ -141,6 +141,7 @@ type Server struct {
 	cluster  *clusterID
 	work     workers
 	forward  *forwarder
+	fresh    *freshness
 	limiter  *limits.Limiter
 	inMemory *bound.Handed // accepts the connections that Dial creates
 
@@ -190,6 +191,7 @@ func NewServer(cfg Config) *Server {
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.forward = newForwarder(cfg.Cluster, cfg.Manager, s.gate, s.stopping, s.work, cmp.Or(cfg.Leaderless, time.Second))
 	s.forward.alone = cfg.Alone
+	s.fresh = newFreshness(s.forward, cfg.Logger, func() bool { return s.watches.Load() > 0 })
 	requestBytes := max(maxRequestBytes, 2*oversizeFactor*int64(cfg.MaxMessageBytes))
 	s.limiter = limits.New(limits.Config{
 		Calls: int64(cmp.Or(cfg.MaxCalls, math.MaxInt32)), RequestBytes: requestBytes, TotalBytes: max(maxBufferedBytes, 2*requestBytes),
@@ -224,7 +226,7 @@ func (s *Server) newGRPC(overrides ...grpc.ServerOption) *grpc.Server {
 		grpc.StreamInterceptor(s.interceptStream),
 	}, overrides...)...)
 	e := executor{cfg.Manager, s.work}
-	g.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: cfg, watches: &s.watches})
+	g.RegisterService(withEnvelopes(&pb.LockService_ServiceDesc), &lockService{executor: e, cfg: cfg, watches: &s.watches, fresh: s.fresh})
 	g.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
 	g.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: cfg, work: s.work, forward: s.forward})
 	g.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
@@ -267,6 +269,11 @@ func (s *Server) Serve(l net.Listener) error {
 	done := make(chan struct{})
 	defer close(done)
 	background.Go(func() { s.limiter.Run(done) })
+	if s.cfg.Cluster != nil && !s.cfg.Alone {
+		ctx, cancel := context.WithCancel(s.stopping)
+		defer cancel()
+		background.Go(func() { s.fresh.run(ctx) })
+	}
 	defer s.inMemory.Close()
 	background.Go(func() { s.grpc.Serve(s.inMemory) })
 	if s.cfg.MaxConnections > 0 {

@@ -62,6 +62,7 @@ type lockService struct {
 	executor
 	cfg     *Config
 	watches *atomic.Int64 // open
+	fresh   *freshness
 }
 
 func (s *lockService) Acquire(ctx context.Context, r *pb.AcquireRequest) (*pb.AcquireResponse, error) {

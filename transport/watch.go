@@ -14,7 +14,7 @@ import (
 )
 
 // Watch streams events as they occur. A slow reader delays only itself, because gRPC's flow control
-// blocks Send and no further events are queued for it.
+// blocks Send and no further events are queued for it. The watch ends if this member becomes stale.
 func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServer) (err error) {
 	c := callerOf(stream.Context())
 	defer func() { c.auditDenial(err) }()
@@ -25,6 +25,11 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 	if err != nil {
 		return err
 	}
+	ctx, stopFresh, err := s.fresh.whileFresh(stream.Context())
+	if err != nil {
+		return err
+	}
+	defer stopFresh()
 	from := r.GetFromRevision()
 	if from == 0 {
 		from = s.m.Status().Revision + 1
@@ -36,7 +41,7 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 	s.watches.Add(1)
 	defer s.watches.Add(-1)
 	out := &pb.WatchResponse{Revision: from - 1}
-	ctx, stop := c.monitor(stream.Context(), mayWatch)
+	ctx, stop := c.monitor(ctx, mayWatch)
 	defer stop()
 	wanted := func(name string) bool {
 		return strings.HasPrefix(name, r.GetPrefix()) && c.rights.May(auth.Watch, name)
@@ -47,7 +52,7 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 		}
 		events, revision, err := w.read(ctx)
 		if err != nil {
-			return accessLost(ctx, err)
+			return staleOr(ctx, accessLost(ctx, err))
 		}
 		if err = c.refresh(); err == nil {
 			err = mayWatch(c)

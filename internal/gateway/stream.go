@@ -151,13 +151,14 @@ func (a *api) watch(ctx context.Context, w http.ResponseWriter, conn *grpc.Clien
 }
 
 // leaderless reports whether a call failed because no leader is known. A node that knows the
-// leader but lags behind the client includes the leader's address in the error.
+// leader but lags behind the client includes the leader's address in the error. A
+// stale node does not count, because its client must resume elsewhere, from its latest revision.
 func leaderless(err error) bool {
 	if err == nil {
 		return false
 	}
 	f := failureOf(err)
-	return f.GetReason() == reason.NotLeader && f.GetMetadata()["leader"] == ""
+	return f.GetReason() == reason.NotLeader && f.GetMetadata()["leader"] == "" && f.GetMetadata()["stale"] == ""
 }
 
 // send writes and flushes part of a stream. It then clears the deadline, because a stream may be
