@@ -13,13 +13,31 @@ type injector struct {
 	kinds     []kind        // those of this run
 	meanGap   time.Duration // between two faults
 	replacing replacing
+	// sparesMajority skips the faults that would leave no connected majority. Little happens without one, and nothing is promised.
+	sparesMajority bool
 }
 
-// chooseFaults enables a few kinds of faults. A run with all of them would rarely get far with any.
+// families lists the kinds of faults. A kind that appears twice is twice as likely.
+var families = [][]kind{
+	{slowDisk, hungDisk, hungDisk, unevenDisks, allDisks, allDisks},
+	{powerCut, killed, stopped, paused, blackout},
+	{partition, partition, clientCut, forgotten},
+	{transfer, replacement, replacement},
+}
+
+// chooseFaults enables a few kinds of faults from a few families. A run with all of them would rarely get far with any.
 func (w *world) chooseFaults() {
-	all := []kind{slowDisk, hungDisk, unevenDisks, allDisks, powerCut, blackout, killed, stopped, paused, partition, clientCut, forgotten, transfer, replacement}
-	w.kinds = shuffled(w.rand, all)[:pick(w.rand, 2, 3, 3, 4, 5, 8)]
-	w.meanGap = pick(w.rand, time.Second, 3*time.Second, 6*time.Second)
+	for len(w.kinds) == 0 {
+		for i, family := range families {
+			count := pick(w.rand, 0, 1, 1, 2)
+			if i == 0 { // the disks have the most kinds
+				count = pick(w.rand, 0, 1, 2, 2)
+			}
+			w.kinds = append(w.kinds, shuffled(w.rand, family)[:count]...)
+		}
+	}
+	w.meanGap = pick(w.rand, 2*time.Second, 4*time.Second, 6*time.Second)
+	w.sparesMajority = w.rand.IntN(3) > 0
 }
 
 func (w *world) current() moment {
@@ -54,7 +72,7 @@ func (w *world) inject(k kind) {
 	if leader := w.current().leader; r.IntN(2) == 0 && leader != "" {
 		target = leader
 	}
-	lasts := between(r, tick, pick(r, time.Second, 5*time.Second, 20*time.Second, time.Minute))
+	lasts := between(r, tick, pick(r, 2*time.Second, 10*time.Second, 20*time.Second, time.Minute))
 	f := fault{kind: k, until: w.now() + lasts}
 	switch k {
 	case slowDisk:
@@ -64,6 +82,7 @@ func (w *world) inject(k kind) {
 	case unevenDisks:
 		f.syncs = w.unevenSyncs(names)
 	case allDisks:
+		f.until = w.now() + between(r, time.Second, pick(r, 5*time.Second, 10*time.Second, 30*time.Second))
 		f.syncs = make(map[string]time.Duration)
 		syncTime := pick(r, hangs, between(r, slowSync, 5*time.Second))
 		for _, name := range names {
@@ -90,7 +109,11 @@ func (w *world) inject(k kind) {
 	default:
 		f.host = target
 	}
-	w.begin(f)
+	next := w.current()
+	next.faults = append(slices.Clone(next.faults), f)
+	if !w.sparesMajority || len(timeline{next}.connectedMajorities("operator")) > 0 {
+		w.begin(f)
+	}
 }
 
 func (w *world) inService() (names []string) {
@@ -321,6 +344,7 @@ func (w *world) resumeFaults() {
 	})
 }
 
+// healAll ends all faults.
 func (w *world) healAll() {
 	w.notef("healing all")
 	w.change(func(m *moment) {

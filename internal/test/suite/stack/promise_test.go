@@ -25,9 +25,13 @@ func (l loss) period(t timeline) timeline { return t.during(l.renewed-aftermath,
 // client, and if the faults justify no pause of renewals beyond "nearly half" of the TTL.
 func isPromised(t timeline, l loss) bool {
 	period := l.period(t)
-	return slices.ContainsFunc(subsets(period[0].voters), func(group []string) bool {
-		return period.isConnectedMajority(group, l.client) && period.justifiedPause(group, l.client) <= l.ttl*45/100
+	return slices.ContainsFunc(period.connectedMajorities(l.client), func(group []string) bool {
+		return period.justifiedPause(group, l.client) <= l.ttl*45/100
 	})
+}
+
+func (t timeline) connectedMajorities(client string) [][]string {
+	return slices.DeleteFunc(subsets(t[0].voters), func(group []string) bool { return !t.isConnectedMajority(group, client) })
 }
 
 func (t timeline) isConnectedMajority(group []string, client string) bool {

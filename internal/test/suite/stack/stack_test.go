@@ -101,18 +101,23 @@ func newWorld(t *testing.T, seed uint64) *world {
 	return w
 }
 
-// run alternates between faults and a partial recovery, and ends with a full one.
+// run alternates between faults and recoveries, which may be partial except for the last.
 func (w *world) run() {
 	w.chooseFaults()
 	w.startCluster(pick(w.rand, 3, 3, 5))
 	w.startWorkload()
 	w.advance(between(w.rand, time.Second, 4*time.Second))
-	for range pick(w.rand, 1, 2, 3) {
-		w.injectFaults(between(w.rand, 5*time.Second, 40*time.Second))
-		w.checkRecovery(w.healMajority())
+	const rounds = 3
+	for round := 1; round <= rounds && !w.failed(); round++ {
+		w.injectFaults(between(w.rand, 5*time.Second, 30*time.Second))
+		if w.rand.IntN(3) > 0 {
+			w.checkRecovery(w.healMajority())
+		}
+		if round == rounds || w.rand.IntN(2) == 0 {
+			w.healAll()
+			w.checkRecovery(nil)
+		}
 	}
-	w.healAll()
-	w.checkRecovery(nil)
 	w.cancel()
 	w.tasks.Wait()
 	w.checkHistory()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -68,14 +67,15 @@ func (w *world) startWorkload() {
 	}
 	w.operator = w.connect("operator", w.members[0]).Client
 	rival, script := newUser("rival"), newUser("script")
-	for _, holder := range []user{newUser("holder1"), newUser("holder2")} {
+	for i := range pick(w.rand, 1, 1, 2) {
+		holder := newUser(fmt.Sprint("holder", i+1))
 		for _, ttl := range ttls {
 			name := fmt.Sprint(holder.host, "/", ttl)
 			spawn(func(r *rand.Rand) { w.hold(r, holder, name, ttl, hangs) })
 			spawn(func(r *rand.Rand) { sleep(w.ctx, ttl/3); w.hold(r, rival, name, pick(r, ttls...), time.Second) })
 		}
 	}
-	if pause := pick(w.rand, 0, 500*time.Millisecond, 3*time.Second); pause > 0 { // without it, the disks are idle
+	if pause := pick(w.rand, 0, 0, 500*time.Millisecond, 3*time.Second); pause > 0 { // without it, the disks are idle
 		spawn(func(r *rand.Rand) { w.hold(r, rival, "busy", 10*time.Second, pause) })
 		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", 10*time.Second, pause) })
 	}
@@ -131,48 +131,55 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 	}
 }
 
-// renewByHand is a script that keeps a few leases alive with Admin.KeepAlive. Unlike the client's
-// renewer, it is often late, mixes TTLs in a request, and does not wait for the previous response.
+// scriptedLease is a lease that a script keeps alive.
+type scriptedLease struct {
+	ttl time.Duration
+	id  atomic.Uint64 // 0 until it is granted, and after it has expired
+}
+
+// renewByHand keeps a few leases alive with Admin.KeepAlive, as scripts do. Unlike the client's renewer,
+// they are often late, mix TTLs in one request, and send requests that overlap.
 func (w *world) renewByHand(r *rand.Rand, u user) {
-	leases := make([]atomic.Uint64, 6) // 0 if there is none
-	ttlOf := func(i int) time.Duration { return ttls[i%2] }
-	for i := range leases {
+	var leases []*scriptedLease
+	for range pick(r, 2, 2, 3) {
+		l := &scriptedLease{ttl: pick(r, ttls[0], ttls[0], ttls[1])}
+		leases = append(leases, l)
 		w.tasks.Go(func() {
-			for sleep(w.ctx, time.Second) {
-				if leases[i].Load() == 0 {
-					id, _ := u.Admin().Grant(w.ctx, ttlOf(i))
-					leases[i].Store(id)
+			for sleep(w.ctx, 200*time.Millisecond) {
+				if l.id.Load() == 0 {
+					id, _ := u.Admin().Grant(w.ctx, l.ttl) // 0 after an error
+					l.id.Store(id)
 				}
 			}
 		})
 	}
-	for sleep(w.ctx, between(r, 0, 2*time.Second)) {
-		var ids []uint64
-		chosen := slices.DeleteFunc(r.Perm(len(leases))[:1+r.IntN(3)], func(i int) bool {
-			id := leases[i].Load()
-			if id != 0 {
-				ids = append(ids, id)
-			}
-			return id == 0
-		})
-		if len(ids) == 0 {
-			continue
+	for sleep(w.ctx, between(r, 0, ttls[0])) {
+		for range 1 + r.IntN(3) {
+			chosen, timeout := shuffled(r, leases)[:1+r.IntN(len(leases))], between(r, time.Second, 10*time.Second)
+			w.tasks.Go(func() { w.keepAlive(u, chosen, timeout) })
+			sleep(w.ctx, between(r, 0, 100*time.Millisecond))
 		}
-		timeout := between(r, time.Second, 10*time.Second)
-		w.tasks.Go(func() {
-			ctx, cancel := context.WithTimeout(w.ctx, timeout)
-			defer cancel()
-			sent := w.now()
-			granted, err := u.Admin().KeepAlive(ctx, ids...)
-			for k, ttl := range granted {
-				w.recordRenewal(ids[k], sent, ttl)
-			}
-			if gone, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrLeaseGone) {
-				for _, i := range chosen {
-					leases[i].CompareAndSwap(gone.LeaseID, 0)
-				}
-			}
-		})
+	}
+}
+
+func (w *world) keepAlive(u user, leases []*scriptedLease, timeout time.Duration) {
+	var ids []uint64
+	for _, l := range leases {
+		if id := l.id.Load(); id != 0 {
+			ids = append(ids, id)
+		}
+	}
+	ctx, cancel := context.WithTimeout(w.ctx, timeout)
+	defer cancel()
+	sent := w.now()
+	renewed, err := u.Admin().KeepAlive(ctx, ids...)
+	for i, ttl := range renewed {
+		w.recordRenewal(ids[i], sent, ttl)
+	}
+	if gone, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrLeaseGone) {
+		for _, l := range leases {
+			l.id.CompareAndSwap(gone.LeaseID, 0)
+		}
 	}
 }
 
