@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -32,6 +33,7 @@ type proposer struct {
 // get their future only after markServed, which must not block the caller of Propose.
 type proposal struct {
 	entry     []byte
+	at        time.Time
 	future    raft.ApplyFuture
 	done      func(machine.Outcome, error)
 	abandoned <-chan struct{}
@@ -48,7 +50,7 @@ func (p *proposer) abandon() {
 }
 
 func (p *proposer) propose(batch machine.Batch, done func(machine.Outcome, error)) {
-	next := proposal{entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), done: done}
+	next := proposal{entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), at: time.Now(), done: done}
 	p.mu.Lock()
 	next.abandoned = p.abandoned
 	p.mu.Unlock()
@@ -128,12 +130,17 @@ func (p *proposer) submitDeferred(next proposal) proposal {
 	return next
 }
 
+const transferRetryPause = 10 * time.Millisecond
+
 func (p *proposer) outcome(next proposal) (machine.Outcome, error) {
 	future := next.future
 	if future == nil {
 		return machine.Outcome{}, lease.ErrNotLeader
 	}
 	if err := p.waitUnless(next.abandoned, func() raft.Future { return future }); err != nil {
+		if errors.Is(err, raft.ErrLeadershipTransferInProgress) { // the manager still leads, and would retry in a busy loop
+			p.life.sleep(time.Until(next.at.Add(transferRetryPause)))
+		}
 		if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return machine.Outcome{}, lease.ErrNotLeader
 		}

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
@@ -403,6 +404,22 @@ func TestTransferNeedsWorkingDisks(t *testing.T) {
 			s.wantElections(term, 0)
 		})
 	}
+}
+
+// TestRejectionsDuringTransferTakeTime checks that the manager, which retries its own commands at once, cannot spin.
+func TestRejectionsDuringTransferTakeTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		leader := s.leader()
+		target, _ := leader.server(s.nodes[s.others(leader)[0]].self)
+		s.isolate(peer.Name(target.ID), true)
+		leader.raft.LeadershipTransferToServer(target.ID, target.Address)
+		synctest.Wait()
+		began := time.Now()
+		if err := commit(leader); !errors.Is(err, lease.ErrNotLeader) || time.Since(began) == 0 {
+			t.Errorf("commit = %v after %v, want a rejection after a pause", err, time.Since(began))
+		}
+	})
 }
 
 func TestTransferPrefersWorkingDisk(t *testing.T) {
