@@ -82,7 +82,7 @@ func (n *Network) accept() {
 // route runs the handshake of an incoming connection, and passes the connection to the
 // listener for its kind.
 func (n *Network) route(visit *bound.Visit) {
-	pending, err := n.track(visit.Conn)
+	pending, err := n.track(visit.Conn, "")
 	if err != nil {
 		return
 	}
@@ -101,7 +101,7 @@ func (n *Network) route(visit *bound.Visit) {
 	}
 	conn.SetDeadline(time.Time{})
 	if kind == KindRaft { // raft does not close it at shutdown
-		if conn, err = n.track(conn); err != nil {
+		if conn, err = n.track(conn, ""); err != nil {
 			return
 		}
 		conn = &raftConn{conn, n.cfg.Node, from}

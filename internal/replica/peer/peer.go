@@ -101,16 +101,17 @@ type Network struct {
 	closed   bool
 	clients  map[clientKey]*grpc.ClientConn
 	open     map[*trackedConn]bool
-	callers  map[string]bool      // see Callers
-	warned   map[string]bool      // see firstTime
-	refusals map[string]time.Time // when each certificate problem was last logged
+	suspects map[raft.ServerID]bool // see suspectConnections
+	callers  map[string]bool        // see Callers
+	warned   map[string]bool        // see firstTime
+	refusals map[string]time.Time   // when each certificate problem was last logged
 }
 
 // New returns a Network that can dial. Listen opens its port.
 func New(cfg Config) *Network {
 	n := &Network{
 		cfg: cfg, hints: newHints(), clients: make(map[clientKey]*grpc.ClientConn), open: make(map[*trackedConn]bool),
-		callers: make(map[string]bool), warned: make(map[string]bool), refusals: make(map[string]time.Time),
+		suspects: make(map[raft.ServerID]bool), callers: make(map[string]bool), warned: make(map[string]bool), refusals: make(map[string]time.Time),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n
@@ -140,17 +141,18 @@ func (n *Network) Go(fn func()) bool {
 type trackedConn struct {
 	net.Conn
 	network *Network
+	to      raft.ServerID // "" for an incoming connection
 }
 
 // track registers a connection, or closes it after Stop.
-func (n *Network) track(conn net.Conn) (net.Conn, error) {
+func (n *Network) track(conn net.Conn, to raft.ServerID) (net.Conn, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closed {
 		conn.Close()
 		return nil, net.ErrClosed
 	}
-	t := &trackedConn{conn, n}
+	t := &trackedConn{conn, n, to}
 	n.open[t] = true
 	return t, nil
 }

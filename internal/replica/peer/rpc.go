@@ -13,8 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
 
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
@@ -46,7 +48,7 @@ func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, erro
 			if err != nil {
 				return nil, err
 			}
-			return n.track(conn)
+			return n.track(conn, to.ID)
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
@@ -88,6 +90,16 @@ func (n *Network) Retain(members raft.Configuration) {
 
 // Call makes one PeerService call to a member, for example with peerpb.PeerServiceClient.Term.
 func Call[Request, Response any](n *Network, to Endpoint, timeout time.Duration,
+	method func(peerpb.PeerServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request,
+) (*Response, error) {
+	response, err := callOnce(n, to, timeout, method, request)
+	if status.Code(err) == codes.DeadlineExceeded {
+		n.suspectConnections(to)
+	}
+	return response, err
+}
+
+func callOnce[Request, Response any](n *Network, to Endpoint, timeout time.Duration,
 	method func(peerpb.PeerServiceClient, context.Context, *Request, ...grpc.CallOption) (*Response, error), request *Request,
 ) (*Response, error) {
 	ctx, cancel := context.WithTimeout(n.ctx, timeout)

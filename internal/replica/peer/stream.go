@@ -41,7 +41,7 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	if err != nil {
 		return nil, err
 	}
-	return s.network.track(&patientConn{conn, s.network, to, timeout})
+	return s.network.track(&patientConn{conn, s.network, to, timeout}, to.ID)
 }
 
 // MaxDiskWait limits how long a call waits for another member's disk.
