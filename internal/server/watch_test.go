@@ -92,9 +92,9 @@ func follow(t *testing.T, members ...*rig.Server) *watchLog {
 	for _, member := range members {
 		endpoints = append(endpoints, member.Addr().String())
 	}
-	count := func(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	count := func(ctx context.Context, d *grpc.StreamDesc, c *grpc.ClientConn, m string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
 		w.calls.Add(1)
-		return open(ctx, d, conn, method, o...)
+		return open(ctx, d, c, m, o...)
 	}
 	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithOnWarning(func(client.Warning) {}),
 		client.WithDialOptions(grpc.WithContextDialer(memnet.Dial), grpc.WithChainStreamInterceptor(count)))
