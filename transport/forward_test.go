@@ -319,3 +319,33 @@ func TestForwardedWaitLimit(t *testing.T) {
 		}
 	})
 }
+
+// TestUnrequestedAbandonIsIgnored checks that the leader executes every Abandon except the one that
+// a follower on the first release sends by itself.
+func TestUnrequestedAbandonIsIgnored(t *testing.T) {
+	for _, c := range []struct {
+		name, principal          string
+		peer, deadline, executed bool
+	}{
+		{name: "by the first release itself", peer: true, deadline: true},
+		{name: "forwarded by the first release", peer: true, executed: true},
+		{name: "by a later release itself", principal: "anonymous", peer: true, deadline: true, executed: true},
+		{name: "by a client", deadline: true, executed: true},
+	} {
+		f := newForwarder(&lossyLeader{}, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)
+		ctx := t.Context()
+		if c.deadline {
+			ctx = callContext(t)
+		}
+		executed := false
+		here := func(context.Context, any) (any, error) {
+			executed = true
+			return &pb.AbandonResponse{}, nil
+		}
+		ctx = f.gate.as(ctx, callOn(&conn{peer: c.peer}, c.principal))
+		_, err := f.unary(ctx, &pb.AbandonRequest{RequestId: 7}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Abandon_FullMethodName}, here)
+		if err != nil || executed != c.executed {
+			t.Errorf("Abandon %s: executed = %t, %v, want %t", c.name, executed, err, c.executed)
+		}
+	}
+}
