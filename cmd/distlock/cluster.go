@@ -62,7 +62,7 @@ func writeMembers(w io.Writer, members []client.Member, columns []output.Column,
 }
 
 // exitDegraded is the exit code of `cluster status` when the cluster has a leader, but a member
-// is unhealthy or has a different policy, tokens, issuers or client CAs.
+// is unhealthy or uses a different policy.
 const exitDegraded = 3
 
 func clusterStatusCommand() *cobra.Command {
@@ -74,13 +74,13 @@ func clusterStatusCommand() *cobra.Command {
 endpoint. UP shows whether a member responds and has caught up. LAG is the
 number of log entries that it is behind. SYNC is how long its disk took for the
 latest sync, or has taken for one in progress. Settings that should be equal on
-all members are listed if they differ.
+all members are listed if they differ. Only the policy affects the exit code;
+distlock doctor also checks the others.
 
 Exit codes:
   0  every member is up
   1  there is no leader, or no server responds
-  3  there is a leader, but a member is not up, or the members differ in their
-     policy, tokens, issuers or client CAs`,
+  3  there is a leader, but a member is not up or has a different policy`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
 			return r.showOrWatch(cmd, watch, func(w io.Writer) error {
 				s, err := c.Admin().Status(cmd.Context())
@@ -166,6 +166,7 @@ func noLeaderError(members []client.Member) error {
 }
 
 // clusterProblem returns the error that `cluster status` exits with, or nil if the cluster is healthy.
+// Of the settings, only the policy counts: scripts roll out the others member by member, and wait for exit code 0 in between.
 func clusterProblem(s client.Status) error {
 	var down, policies []string
 	different := make(map[string]struct{})
@@ -178,13 +179,6 @@ func clusterProblem(s client.Status) error {
 			policies = append(policies, m.ID+" "+cmp.Or(m.Policy, "none"))
 		}
 	}
-	// Other settings differ during any rolling restart that changes them, and scripts wait for exit code 0 between members.
-	var files []string
-	for _, d := range doctor.Differences(s) {
-		if doctor.IsAccessFile(d) {
-			files = append(files, "--"+d.Name)
-		}
-	}
 	switch {
 	case s.Leader == "":
 		return noLeaderError(s.Members)
@@ -192,9 +186,6 @@ func clusterProblem(s client.Status) error {
 		return &cmdline.ExitError{Code: exitDegraded, Err: fmt.Errorf("members not up: %s", strings.Join(down, ", "))}
 	case len(different) > 1:
 		err := fmt.Errorf("members have different policies (%s): deploy the same policy file to all of them", strings.Join(policies, ", "))
-		return &cmdline.ExitError{Code: exitDegraded, Err: err}
-	case len(files) > 0:
-		err := fmt.Errorf("members have different files for %s: deploy the current ones to all of them", strings.Join(files, ", "))
 		return &cmdline.ExitError{Code: exitDegraded, Err: err}
 	}
 	return nil

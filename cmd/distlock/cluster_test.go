@@ -55,9 +55,9 @@ func TestStatusNamesSlowDisks(t *testing.T) {
 	}
 }
 
-// TestStatusNamesDifferences checks that only a file fails the status, so that a rolling restart can change a limit.
+// TestStatusNamesDifferences checks that a difference does not fail the status, so that a script can change one member at a time.
 func TestStatusNamesDifferences(t *testing.T) {
-	for name, wantError := range map[string]bool{"tokens": true, "tls-client-ca": true, "max-ttl": false, "tls-mode": false} {
+	for _, name := range []string{"tokens", "issuers", "tls-client-ca", "tls-trust-domain", "peer-ca", "max-ttl", "tls-mode"} {
 		variants := []client.SettingVariant{{Members: []string{"n1", "n2"}}, {Members: []string{"n3"}, Value: "none"}}
 		s := client.Status{Leader: "n1", Settings: &client.SettingsComparison{Differences: []client.SettingDifference{{Name: name, Variants: variants}}}}
 		var out strings.Builder
@@ -65,8 +65,8 @@ func TestStatusNamesDifferences(t *testing.T) {
 		if want := "the members differ in --" + name + ": one file on n1 and n2, none on n3\n"; !strings.Contains(out.String(), want) {
 			t.Errorf("output = %q, want it to contain %q", &out, want)
 		}
-		if err := clusterProblem(s); (err != nil) != wantError {
-			t.Errorf("%s: error = %v, want an error = %t", name, err, wantError)
+		if err := clusterProblem(s); err != nil {
+			t.Errorf("%s: error = %v, want none", name, err)
 		}
 	}
 }

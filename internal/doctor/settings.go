@@ -15,9 +15,6 @@ var accessFiles = []string{"policy", "tokens", "issuers", "tls-client-ca", "tls-
 // requestRules are the other settings that make one member reject what another accepts, at any load.
 var requestRules = []string{"tls-mode", "tls-client-auth", "min-ttl", "max-ttl"}
 
-// IsAccessFile reports whether a difference is in a file that decides who may call.
-func IsAccessFile(d client.SettingDifference) bool { return slices.Contains(accessFiles, d.Name) }
-
 // Differences returns the settings on which the members disagree, except for the policy. Compare that
 // through the member list, which older servers also report.
 func Differences(s client.Status) []client.SettingDifference {
@@ -51,7 +48,7 @@ func differenceAdvice(d client.SettingDifference) string {
 	switch {
 	case d.Name == "tokens":
 		return "a revoked token works on any member that still lists it, so " + copyFile
-	case IsAccessFile(d), d.Name == "peer-ca":
+	case slices.Contains(accessFiles, d.Name), d.Name == "peer-ca":
 		return copyFile
 	}
 	return "set the same --" + d.Name + " on all members, and restart those that you changed, one at a time"
@@ -74,7 +71,7 @@ func (r *Report) checkSettings(servers map[string]*Server) {
 			continue // checkIssuers has reported it in more detail
 		}
 		result := Hint
-		if IsAccessFile(d) || slices.Contains(requestRules, d.Name) {
+		if slices.Contains(accessFiles, d.Name) || slices.Contains(requestRules, d.Name) {
 			result = Wrong
 		}
 		r.add(result, Cluster, d.Name, differenceAdvice(d), "%s", DescribeDifference(d))
