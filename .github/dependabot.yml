@@ -7,6 +7,8 @@ updates:
     commit-message: {prefix: deps}
     groups:
       go: {patterns: ["*"]} # one pull request, because most modules build against the main one
+    ignore:
+      - dependency-name: github.com/hashicorp/raft # the replica relies on the internals of 1.7.3; see docs/dev/decisions.md
 
   - package-ecosystem: npm
     directories: ["/client/typescript", "/docs/examples/*", "/internal/test/**/orms/testdata/tools"]
