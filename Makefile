@@ -123,8 +123,8 @@ race: ## run the race detector (needs gcc)
 	  -skip "^($$(echo $(RACE_SKIP) | tr ' ' '|'))$$" $(RACE)
 
 .PHONY: compatibility
-compatibility: ## check that every release's data, programs and clients still work (needs the git history, python3-grpcio and Node.js 20 with npm)
-	$(GO) test -tags promises -count=1 ./internal/test/suite/compatibility
+compatibility: ## check that every release's data, and the oldest and newest release's clients and commands, still work; FULL=1 adds the other releases and the slow checks (needs the git history, python3-grpcio and Node.js 20 with npm; FULL=1 also JDK 17 with Maven)
+	$(GO) test -tags promises -count=1 -timeout 30m ./internal/test/suite/compatibility
 
 # SHORT=1 runs 200 rounds of random pauses instead of 1,000, and omits the benchmark comparison and the longest races.
 SHORT       ?=
@@ -211,7 +211,7 @@ conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists 
 ##@ Integration with third-party tools
 
 INTEGRATION := packages image package-installs client-installs workers kubernetes recipes orms openapi model stores \
-	python-integration java-integration python typescript
+	python-integration java-integration python typescript compatibility
 
 .PHONY: integration
 integration: ## run the suites that drive third-party tools, and list those that fail; INTEGRATION selects some (see docs/dev/testing.md)
@@ -287,12 +287,12 @@ model: ## check the Promela models of the lease protocol exhaustively; LARGE=1 a
 
 ##@ Long searches for bugs
 
-# The last commit at feature level 1. Every newer build must be able to upgrade from it.
-OLD ?= 6658922
+# The release to upgrade from. If it is empty, all are tested.
+OLD ?=
 
 .PHONY: upgrade-test
-upgrade-test: ## run the build at OLD alongside this one and upgrade a cluster under load in both orders
-	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 20m -run '^TestUpgrade' -args -old $(OLD)
+upgrade-test: ## run each release, or only OLD, alongside this build and upgrade a cluster under load in both orders
+	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 30m -run '^TestUpgrade/$(OLD)'
 
 # The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h

@@ -123,14 +123,25 @@ func TestOptionalValuesReachTheManifests(t *testing.T) {
 	})
 }
 
-// TestUpgradeFromTheRelease uses the release's values.yaml, as helm upgrade --reuse-values does.
-func TestUpgradeFromTheRelease(t *testing.T) {
-	released := filepath.Join(build.CheckOut(t, "ba02cb0"), "docs/deploy/helm/distlock")
+// TestUpgradeFromReleases uses each release's values.yaml, as helm upgrade --reuse-values does.
+func TestUpgradeFromReleases(t *testing.T) {
+	for _, release := range build.Since(build.FirstChart) {
+		t.Run(release.Commit, func(t *testing.T) { checkUpgradeFrom(t, release.Commit) })
+	}
+}
+
+func checkUpgradeFrom(t *testing.T, release string) {
+	released := filepath.Join(build.CheckOut(t, release), "docs/deploy/helm/distlock")
 	defaults, err := os.ReadFile(released + "/values.yaml")
 	reusing := t.TempDir()
 	must(t, err, os.CopyFS(reusing, os.DirFS(chart)), os.WriteFile(reusing+"/values.yaml", defaults, 0o644))
 
-	const values = withTLS + "image: distlock:1\nworkloadIdentity: {enabled: true}\n"
+	// The first chart has no workload identity, and its pods restart because it has no bootstrap Job.
+	values, sameObjects := withTLS+"image: distlock:1\n", []string{"PodDisruptionBudget/locks"}
+	if release != build.FirstChart {
+		values += "workloadIdentity: {enabled: true}\n"
+		sameObjects = append(sameObjects, "StatefulSet/locks", "ConfigMap/locks-identity")
+	}
 	before := render(t, released, values)
 	unchanged := func(after fields, paths ...string) {
 		t.Helper()
@@ -140,6 +151,6 @@ func TestUpgradeFromTheRelease(t *testing.T) {
 			}
 		}
 	}
-	unchanged(render(t, reusing, values), "StatefulSet/locks", "PodDisruptionBudget/locks", "ConfigMap/locks-identity")
+	unchanged(render(t, reusing, values), sameObjects...)
 	unchanged(render(t, reusing, values+optionalValues), set+"selector", set+"volumeClaimTemplates", "Service/locks spec.selector")
 }

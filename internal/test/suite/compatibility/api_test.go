@@ -28,7 +28,7 @@ func TestAPIOfReleases(t *testing.T) {
 	tools := t.TempDir()
 	run(t, ".", "env", "GOBIN="+tools, "go", "install", differ)
 	apidiff := filepath.Join(tools, "apidiff")
-	for _, release := range releases {
+	for _, release := range testedSince(build.First) {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			tree := build.CheckOut(t, release)
@@ -86,7 +86,7 @@ func exportAPI(t *testing.T, apidiff, dir, pkg, file string) {
 // only its public API, compile against the current source.
 func TestTypeScriptAPIOfReleases(t *testing.T) {
 	t.Parallel()
-	source, err := filepath.Abs("../../../../client/typescript/src")
+	source, err := filepath.Abs(root + "/client/typescript/src")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,12 +95,42 @@ func TestTypeScriptAPIOfReleases(t *testing.T) {
 		"compilerOptions": {"noEmit": true, "incremental": true, "rootDir": "/", "lib": ["es2023", "esnext.disposable"], "paths": {"@distlock/client": [%q]}},
 		"include": ["test", %q]
 	}`, filepath.Join(source, "index.ts"), filepath.Join(source, "*.d.ts"))
-	for _, release := range releases[2:] { // the earlier ones have no TypeScript client
+	for _, release := range testedSince(build.FirstTypeScript) {
 		dir := buildTypeScript(t, release)
 		if err := os.WriteFile(filepath.Join(dir, "current.json"), []byte(config), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		run(t, dir, "node_modules/.bin/tsc", "-p", "current.json")
+	}
+}
+
+// TestPythonAPIOfReleases checks that no public name, member or parameter was removed.
+func TestPythonAPIOfReleases(t *testing.T) {
+	t.Parallel()
+	api := func(tree string) string {
+		return run(t, ".", "env", "PYTHONPATH="+filepath.Join(tree, "client/python/src"), "/usr/bin/python3", "testdata/api.py")
+	}
+	now := api(root)
+	for _, release := range build.Since(build.FirstPython) {
+		checkNothingRemoved(t, release.Commit, api(build.CheckOut(t, release.Commit)), now)
+	}
+}
+
+// TestJavaAPIOfReleases checks that every public class still has its members, with the same signatures.
+func TestJavaAPIOfReleases(t *testing.T) {
+	if !full {
+		t.Skip("make integration runs it")
+	}
+	t.Parallel()
+	api := func(tree string) string {
+		return run(t, filepath.Join(tree, "client", "java"), "sh", "-ec", `
+			mvn -B -ntp -q compile >&2
+			find */target/classes -name '*.class' ! -name '*-info.class' -exec javap -protected {} + |
+			awk '/{$/ { class = ""; if ($1 == "public") for (i = 2; !class; i++) if ($i ~ /\./) class = $i } /^  / && class { print class $0 }'`)
+	}
+	now := api(root)
+	for _, release := range testedSince(build.FirstJava) {
+		checkNothingRemoved(t, release, api(build.CheckOut(t, release)), now)
 	}
 }
 

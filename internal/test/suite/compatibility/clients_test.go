@@ -4,13 +4,13 @@ package compatibility
 
 import (
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/distlock/distlock/internal/featurelevel"
 	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
@@ -18,6 +18,9 @@ const (
 	noCommand = "it does not support this command"
 	margin    = "it relies on more of the TTL, because its margin assumes that clock rates differ by at most 1%"
 )
+
+// firstScenarios is the release whose scenarios also test the clients of earlier releases.
+const firstScenarios = "1fb0b80"
 
 // The scenarios that each old client cannot pass, with the reason.
 var (
@@ -35,68 +38,76 @@ var (
 		"release":   "it stops retrying once its caller has given up",
 		"swallowed": "it keeps using a connection that drops all traffic",
 	}
+	releaseSkips    = map[string]map[string]string{build.First: firstReleaseSkips, "5dce556": secondReleaseSkips}
 	recompiledSkips = map[string]string{"elect": noCommand, "frozen": noCommand, "handover": noCommand, "value": noCommand, "overdue": noCommand, "slots": noCommand}
 )
 
+// oldClient is a program for the conformance suite that uses a release's client.
+type oldClient struct{ language, program, flags string }
+
 // TestClientsOfReleases runs the client/conformance suite with each release's clients against a
-// server from this build. It uses the newest release's scenarios, because later ones test fixes
-// that no release has.
+// server from this build. It uses that release's scenarios, because later ones test later fixes.
 func TestClientsOfReleases(t *testing.T) {
 	t.Parallel() // its clients wait most of the time
 	suite := filepath.Join(t.TempDir(), "suite")
-	run(t, ".", "go", "test", "-c", "-o", suite, "../../../../client/conformance")
-	first, second, third := build.CheckOut(t, releases[0]), build.CheckOut(t, releases[1]), build.CheckOut(t, releases[2])
-
-	// Compile the same source against the first release's client and against the current one.
-	source, err := os.ReadFile("testdata/program/main.go")
-	if err == nil {
-		err = os.MkdirAll(filepath.Join(first, "cmd", "program"), 0o700)
-	}
-	if err == nil {
-		err = os.WriteFile(filepath.Join(first, "cmd", "program", "main.go"), source, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	run(t, first, "go", "build", "-o", "program", "./cmd/program")
-	today := filepath.Join(t.TempDir(), "program")
-	run(t, ".", "go", "build", "-o", today, "./testdata/program")
-	for _, tree := range []string{second, third} {
-		run(t, tree, "go", "test", "-c", "-o", "program", "./client/conformance")
-	}
-
-	for _, c := range []struct {
-		name, program, flags string
-		cannot               map[string]string
-		predatesHoldLimits   bool
-	}{
-		{"Go " + releases[0], filepath.Join(first, "program"), "-without fork", firstReleaseSkips, true},
-		{"Go " + releases[0] + " compiled today", today, "-without fork", recompiledSkips, false},
-		{"Go " + releases[1], goProgram(second), "-without fork", secondReleaseSkips, true},
-		{"Python " + releases[1], pythonProgram(second), "-without cancel,fork", secondReleaseSkips, true},
-		{"Go " + releases[2], goProgram(third), "-without fork", nil, false},
-		{"Python " + releases[2], pythonProgram(third), "-without cancel,fork", nil, false},
-		{"TypeScript " + releases[2], typeScriptProgram(buildTypeScript(t, releases[2])), "-without fork -http", nil, false},
-	} {
-		if c.predatesHoldLimits {
-			t.Run("maximum hold time, "+c.name, func(t *testing.T) {
-				t.Parallel()
-				checkHoldLimit(t, c.program)
-			})
+	run(t, ".", "go", "test", "-c", "-o", suite, root+"/client/conformance")
+	conform := func(t *testing.T, c oldClient, scenariosOf string, skips map[string]string) {
+		t.Parallel()
+		args := append(strings.Fields(c.flags), "-test.run", "^TestConformance$", "-test.parallel", "6", "-program", c.program)
+		skipped := slices.Sorted(maps.Keys(skips))
+		if !full || c.language == "Go" { // the matrices are slow, and the Go program cannot share its process among their cases
+			skipped = append(skipped, "shared")
 		}
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
-			args := append(strings.Fields(c.flags), "-test.run", "^TestConformance$", "-test.parallel", "6", "-program", c.program)
-			if len(c.cannot) > 0 {
-				args = append(args, "-test.skip", "^TestConformance$/^("+strings.Join(slices.Sorted(maps.Keys(c.cannot)), "|")+")$")
-			}
-			cmd := exec.Command(suite, args...)
-			cmd.Dir = filepath.Join(third, "client", "conformance")
-			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
-			}
-		})
+		if len(skipped) > 0 {
+			args = append(args, "-test.skip", "^TestConformance$/^("+strings.Join(skipped, "|")+")$")
+		}
+		cmd := exec.Command(suite, args...)
+		cmd.Dir = filepath.Join(build.CheckOut(t, scenariosOf), "client", "conformance")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
 	}
+
+	// The program for the first release's client must also work with the current one.
+	today := oldClient{"Go", filepath.Join(t.TempDir(), "program"), "-without fork"}
+	run(t, ".", "go", "build", "-o", today.program, "./testdata/program")
+	t.Run("Go "+build.First+" compiled today", func(t *testing.T) { conform(t, today, firstScenarios, recompiledSkips) })
+
+	for _, release := range testedSince(build.First) {
+		scenariosOf := firstScenarios
+		if isSince(firstScenarios, release) {
+			scenariosOf = release
+		}
+		for _, c := range buildClients(t, release) {
+			name := c.language + " " + release
+			t.Run(name, func(t *testing.T) { conform(t, c, scenariosOf, releaseSkips[release]) })
+			if build.Since(release)[0].Level < featurelevel.HoldLimits {
+				t.Run("maximum hold time, "+name, func(t *testing.T) {
+					t.Parallel()
+					checkHoldLimit(t, c.program)
+				})
+			}
+		}
+	}
+}
+
+// isSince reports whether release is first or a later one.
+func isSince(first, release string) bool { return len(build.Since(release)) <= len(build.Since(first)) }
+
+// buildClients builds the programs for a release's clients.
+func buildClients(t *testing.T, release string) []oldClient {
+	tree := build.CheckOut(t, release)
+	if release == build.First { // it has no conformance suite
+		run(t, ".", "sh", "-ec", `mkdir -p "$0/cmd/program"; cp testdata/program/main.go "$0/cmd/program"`, tree)
+		run(t, tree, "go", "build", "-o", "program", "./cmd/program")
+		return []oldClient{{"Go", filepath.Join(tree, "program"), "-without fork"}}
+	}
+	run(t, tree, "go", "test", "-c", "-o", "program", "./client/conformance")
+	clients := []oldClient{{"Go", goProgram(tree), "-without fork,jump"}, {"Python", pythonProgram(tree), "-without cancel,fork"}}
+	if isSince(build.FirstTypeScript, release) {
+		clients = append(clients, oldClient{"TypeScript", typeScriptProgram(buildTypeScript(t, release)), "-without fork -http"})
+	}
+	return clients
 }
 
 // goProgram returns the command line of a release's Go program, which is the test binary of its

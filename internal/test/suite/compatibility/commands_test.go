@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,7 +20,51 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
-// TestInputOfReleases checks that commands and tool calls that worked in 1fb0b80 still work, and
+// TestCommandsOfReleases checks that every command and flag in a release's help is still accepted.
+func TestCommandsOfReleases(t *testing.T) {
+	t.Parallel()
+	binary, err := build.Distlock(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, release := range testedSince(build.First) {
+		t.Run(release, func(t *testing.T) {
+			compareHelp(shell{T: t, binary: build.Release(t, release), dir: t.TempDir()}, shell{T: t, binary: binary, dir: t.TempDir()}, nil)
+		})
+	}
+}
+
+var (
+	helpCommands = regexp.MustCompile(`Commands:\n((?:  .*\n)+)`)
+	helpCommand  = regexp.MustCompile(`(?m)^  (\S+)`)
+	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w),|   ) (--[\w-]+)`)
+)
+
+// compareHelp compares the flags of a command and of its subcommands.
+func compareHelp(old, current shell, command []string) {
+	args := append(slices.Clip(command), "--help")
+	before, _ := old.run(args...)
+	now, _ := current.run(args...)
+	current.wantText(now, "\n  "+strings.Join(append([]string{"distlock"}, command...), " "))
+	for _, flag := range helpFlag.FindAllStringSubmatch(before, -1) {
+		if strings.Contains(now, flag[0]+" ") {
+			continue
+		}
+		for _, name := range strings.Fields(flag[1] + " " + flag[2]) { // the help may omit a flag that still works
+			out, _ := current.command(append(slices.Clip(args), name)...).CombinedOutput()
+			if strings.Contains(string(out), "unknown flag") || strings.Contains(string(out), "unknown shorthand flag") {
+				current.Errorf("distlock %s no longer accepts %s", strings.Join(command, " "), name)
+			}
+		}
+	}
+	for _, list := range helpCommands.FindAllStringSubmatch(before, -1) {
+		for _, name := range helpCommand.FindAllStringSubmatch(list[1], -1) {
+			compareHelp(old, current, append(slices.Clip(command), name[1]))
+		}
+	}
+}
+
+// TestInputOfReleases checks that commands and tool calls that worked in a release still work, and
 // that they warn if their meaning is in doubt.
 func TestInputOfReleases(t *testing.T) {
 	binary, err := build.Distlock(t.TempDir())

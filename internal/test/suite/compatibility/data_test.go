@@ -1,6 +1,6 @@
 // Package compatibility checks that this build is compatible with every release. It covers data
-// directories and backups (recorded in testdata by the release itself), the Go and TypeScript
-// APIs, the clients, and input to the command line.
+// directories and backups (recorded in testdata by the release itself), the clients and their
+// APIs, and the command line.
 package compatibility
 
 import (
@@ -26,12 +26,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
-
-// releases are the commits of the releases, oldest first.
-var releases = []string{"6658922", "5dce556", "1fb0b80"}
 
 // ttl is the TTL of the leases in the recorded data.
 const ttl = 10 * time.Minute
@@ -39,9 +37,9 @@ const ttl = 10 * time.Minute
 // TestDirectoriesOfReleasesOpen checks that this build opens a release's data directory and
 // finds every holder, waiter, token, floor and counter that the release itself reported.
 func TestDirectoriesOfReleasesOpen(t *testing.T) {
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) {
-			inBubble(t, release, func(t *testing.T, dir string, want state) {
+	for _, release := range build.Releases {
+		t.Run(release.Commit, func(t *testing.T) {
+			inBubble(t, release.Commit, func(t *testing.T, dir string, want state) {
 				conn := serve(t, filepath.Join(dir, "data"))
 				got := stateOf(t, conn)
 				for _, d := range append(differences("locks", want.Locks, got.Locks), differences("leases", want.Leases, got.Leases)...) {
@@ -62,9 +60,9 @@ func TestDirectoriesOfReleasesOpen(t *testing.T) {
 // TestBackupsOfReleasesOpen checks that restoring a release's backup ends the leases and keeps
 // declared locks, lock-delays and tokens.
 func TestBackupsOfReleasesOpen(t *testing.T) {
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) {
-			inBubble(t, release, func(t *testing.T, dir string, want state) {
+	for _, release := range build.Releases {
+		t.Run(release.Commit, func(t *testing.T) {
+			inBubble(t, release.Commit, func(t *testing.T, dir string, want state) {
 				f, err := os.Open(filepath.Join(dir, "backup"))
 				if err != nil {
 					t.Fatal(err)
@@ -262,7 +260,7 @@ func differences(at string, want, got any) []string {
 	case map[string]any:
 		got, _ := got.(map[string]any)
 		for key, value := range want {
-			if slices.Contains([]string{"remaining", "delayRemaining", "holdRemaining"}, key) && got[key] != nil {
+			if slices.Contains([]string{"remaining", "delayRemaining", "holdRemaining", "minHoldRemaining"}, key) && got[key] != nil {
 				continue
 			}
 			found = append(found, differences(at+"."+key, value, got[key])...)

@@ -14,13 +14,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/distlock/distlock/internal/featurelevel"
 	"github.com/distlock/distlock/internal/test/kit/build"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -33,7 +33,7 @@ func TestRecord(t *testing.T) {
 	if *record == "" {
 		return
 	}
-	binary := build.Release(t, *record)
+	level, binary := build.Since(*record)[0].Level, build.Release(t, *record)
 	made := t.TempDir()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -42,8 +42,7 @@ func TestRecord(t *testing.T) {
 	l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	args := []string{"--address", "127.0.0.1", "--port", port, "--data-dir", filepath.Join(made, "data"), "--snapshot-mib", "1"}
-	isFirst := *record == releases[0]
-	if !isFirst {
+	if *record != build.First {
 		args = append(args, "--http-address", "none")
 	}
 	server := exec.Command(binary, args...)
@@ -53,11 +52,17 @@ func TestRecord(t *testing.T) {
 	}
 	r := newRecorder(t, connect(t, l.Addr().String()))
 	r.fill(filepath.Join(made, "data", "snapshots"))
-	if !isFirst {
+	if level >= featurelevel.Recalls {
 		r.fillNewer()
 	}
-	if !slices.Contains(releases[:2], *record) {
+	if level >= featurelevel.HoldLimits {
 		r.fillHoldLimits()
+	}
+	if level >= featurelevel.MinHolds {
+		r.fillMinHolds()
+	}
+	if level >= featurelevel.Unused {
+		r.fillUnused()
 	}
 	state, err := json.Marshal(stateOf(t, r.conn))
 	if err == nil {
@@ -216,6 +221,39 @@ func (r *recorder) fillHoldLimits() {
 	_, err := r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "slots", Token: first.GetToken()})
 	r.check(err)
 	r.hold(limited("s3", shared(4, 2, "slots"))) // gets slots 0 and 2
+}
+
+// minHold returns a request with a minimum hold time.
+func (r *recorder) minHold(owner, name string) *pb.AcquireRequest {
+	req := names(name)
+	req.HoldAtLeast = durationpb.New(2 * ttl)
+	return r.newRequest(owner, req)
+}
+
+// fillMinHolds creates the state that needs feature level 11.
+func (r *recorder) fillMinHolds() {
+	r.hold(r.minHold("m1", "minimum/held"))
+	h := r.hold(r.minHold("m2", "minimum/closed"))
+	_, err := r.locks.Release(r.ctx, &pb.ReleaseRequest{Name: "minimum/closed", Token: h.GetToken()})
+	r.check(err)
+	r.wait(r.newRequest("m3", names("minimum/closed")))
+	r.hold(r.newRequest("stuck", names("broken")))
+	r.wait(r.newRequest("next", names("broken")))
+	_, err = r.locks.ForceRelease(r.ctx, &pb.ForceReleaseRequest{Name: "broken", By: "ops", Reason: "hung"})
+	r.check(err)
+}
+
+// fillUnused creates the state that needs feature level 12.
+func (r *recorder) fillUnused() {
+	unused := r.minHold("u1", "unused")
+	r.hold(unused)
+	r.wait(r.newRequest("u2", names("unused")))
+	_, err := r.locks.Abandon(r.ctx, &pb.AbandonRequest{RequestId: unused.GetRequestId(), Unused: true})
+	r.check(err)
+	h := r.hold(r.newRequest("retired", names("revoked")))
+	r.wait(r.newRequest("next", names("revoked")))
+	_, err = r.leases.Revoke(r.ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId(), By: "ops", Reason: "retired"})
+	r.check(err)
 }
 
 func (r *recorder) backUp(path string) {

@@ -15,13 +15,13 @@ import (
 )
 
 // TestMixedBuilds upgrades a single server, or upgrades and downgrades three members in random
-// order. Meanwhile clients of both builds compete for a lock, and new clients compete for permits,
-// which the first build does not support. A plain `go test` uses only the current build.
+// order. The seed selects the release. Meanwhile clients of both builds compete for a lock, and new clients
+// compete for permits, which the first build does not support. A plain `go test` uses only the current build.
 func TestMixedBuilds(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		old, oldRival := "", ""
 		if explore.Long() {
-			commit := []string{firstBuild, "5dce556"}[x.seed/2%2]
+			commit := build.Releases[x.seed/2%uint64(len(build.Releases))].Commit
 			old, oldRival = build.Release(t, commit), buildRival(t, commit)
 		}
 		g := process.NewSingle(t)

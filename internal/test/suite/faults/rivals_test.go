@@ -42,10 +42,6 @@ func buildRival(t *testing.T, commit string) string {
 
 var buildMu sync.Mutex
 
-// firstBuild is the commit of the first release. Its client does not support recalls, and its
-// server does not support permits.
-const firstBuild = "6658922"
-
 // referee records what rivals report, and guards the resources that their locks protect.
 type referee struct {
 	t       *testing.T
@@ -102,12 +98,12 @@ func (j *referee) competeAs(program string, endpoints []string, name string, una
 	return net
 }
 
-// startRecalls starts a rival that uses the first build's client, and a current rival that
+// startRecalls starts a rival that uses the first build's client, which does not support recalls, and a current rival that
 // repeatedly replaces it. It also returns the first rival's network.
 func (j *referee) startRecalls(endpoints []string, unary bool) (workload, *nettest.Faulty) {
 	j.t.Helper()
 	const name = "rivals/first"
-	net := j.competeAs(buildRival(j.t, firstBuild), endpoints, name, unary)
+	net := j.competeAs(buildRival(j.t, build.First), endpoints, name, unary)
 	j.compete(endpoints, invariants.Event{}, &rival.Rival{Name: name, Options: []client.AcquireOption{client.Replace(client.RecallRequest{})}})
 	w := j.grantsOf(name)
 	w.finish = func() {

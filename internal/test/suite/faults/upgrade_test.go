@@ -3,27 +3,37 @@
 package faults
 
 import (
-	"flag"
+	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/agreement"
 	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/process"
 	"github.com/distlock/distlock/lease/machine"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-var oldCommit = flag.String("old", firstBuild, "a commit with an earlier feature level")
+// forEachRelease runs a subtest with each release's binary.
+func forEachRelease(t *testing.T, test func(t *testing.T, old string, oldLevel uint32)) {
+	for _, release := range build.Releases {
+		t.Run(release.Commit, func(t *testing.T) { test(t, build.Release(t, release.Commit), release.Level) })
+	}
+}
 
 // TestUpgrade performs a rolling upgrade of a cluster under load, with the leader last or first.
 // No held lock may be lost. The feature level must rise only after every member is upgraded; until
 // then a member can be downgraded.
-func TestUpgrade(t *testing.T) {
-	old := build.Release(t, *oldCommit)
+func TestUpgrade(t *testing.T) { forEachRelease(t, upgradeCluster) }
+
+func upgradeCluster(t *testing.T, old string, oldLevel uint32) {
 	for _, order := range []string{"leader last", "leader first"} {
 		t.Run(order, func(t *testing.T) {
 			g := process.NewGroup(t, process.NewPartitions(t), "--election-timeout", "500ms").UseBinary(old).Start()
@@ -56,7 +66,6 @@ func TestUpgrade(t *testing.T) {
 				}
 				return s.Level
 			}
-			before := level()
 			replace := func(m *process.Member, exe string) {
 				t.Helper()
 				x.inject(restartAs(m, exe, syscall.SIGTERM))
@@ -74,9 +83,9 @@ func TestUpgrade(t *testing.T) {
 			replace(members[0], old) // a downgrade is still possible
 			replace(members[0], "")
 			replace(members[1], "")
-			time.Sleep(3 * time.Second)           // the leader polls the members' levels every second
-			if n := level(); n > max(before, 1) { // the earliest builds do not report their level, which is 1
-				t.Fatalf("the level rose to %d while a member was still old", n)
+			time.Sleep(3 * time.Second)              // the leader polls the members' levels every second
+			if n := max(level(), 1); n != oldLevel { // the first release does not report its level
+				t.Fatalf("level = %d while a member is still old, want %d", n, oldLevel)
 			}
 			replace(members[2], "")
 			process.Await(t, "the newest level, with no old member", func() bool { return level() == uint32(machine.NewestLevel) })
@@ -98,21 +107,74 @@ func TestUpgrade(t *testing.T) {
 				t.Error(err)
 			}
 			checkCrowds(t, c, endpoints)
-
-			// A downgrade requires restoring a backup from here on: an old build must exit and say why.
-			m := g.Leader()
-			m.Stop(syscall.SIGTERM)
-			m.Binary = old
-			m.Spawn()
-			process.Await(t, "the old build to exit on an unknown feature level", m.HasExited)
-			if log := m.Logs(); !strings.Contains(log, "newer version") && !strings.Contains(log, "refusing to start") {
-				t.Errorf("the old build logged:\n%s", log[max(0, len(log)-1000):])
+			if oldLevel < uint32(machine.NewestLevel) {
+				checkDowngradeIsRefused(t, g, old)
 			}
-			m.Binary = ""
-			m.Start() // the failed start must not have damaged the data
-			g.AwaitVoters(m, 3)
 		})
 	}
+}
+
+// checkDowngradeIsRefused checks that an old build exits and says why, once the level has risen.
+func checkDowngradeIsRefused(t *testing.T, g *process.Group, old string) {
+	m := g.Leader()
+	m.Stop(syscall.SIGTERM)
+	m.Binary = old
+	m.Spawn()
+	process.Await(t, "the old build to exit on an unknown feature level", m.HasExited)
+	if log := m.Logs(); !strings.Contains(log, "newer version") && !strings.Contains(log, "refusing to start") {
+		t.Errorf("the old build logged:\n%s", log[max(0, len(log)-1000):])
+	}
+	m.Binary = ""
+	m.Start() // the failed start must not have damaged the data
+	g.AwaitVoters(m, 3)
+}
+
+// TestUpgradeKeepsCanceledRequests checks that an old follower does not undo a request when its call
+// ends, because a retry may have been granted by then. The client's own Abandon must still work.
+func TestUpgradeKeepsCanceledRequests(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, old string, _ uint32) {
+		g := process.NewGroup(t, nil).UseBinary(old).Start()
+		follower, leader := g.Members[0], g.Members[1]
+		for _, m := range g.Others(follower) {
+			m.Stop(syscall.SIGTERM)
+			m.Binary = ""
+			m.Start()
+			g.AwaitVoters(m, 3)
+		}
+		process.Await(t, "an upgraded leader", func() bool {
+			_, code := leader.Try("cluster", "transfer", leader.ID)
+			return code == 0 && g.Leader() == leader
+		})
+		leader.Must("lock", "acquire", "job", "--ttl", "1h")
+		locks := pb.NewLockServiceClient(follower.Connection())
+		waitersAfterAbandon := func(request uint64) int32 {
+			if _, err := locks.Abandon(t.Context(), &pb.AbandonRequest{RequestId: request}); err != nil {
+				t.Fatal(err)
+			}
+			got, err := locks.Get(t.Context(), &pb.GetRequest{Name: "job"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return got.GetLock().GetWaiterCount()
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var call sync.WaitGroup
+		call.Go(func() {
+			locks.Acquire(ctx, &pb.AcquireRequest{Names: []string{"job"}, Ttl: durationpb.New(time.Hour), RequestId: 7, Attempt: 1, WaitForever: true})
+		})
+		leader.AwaitWaiter("job")
+		cancel()
+		call.Wait()
+		for other := range uint64(5) { // these commits follow whatever the follower sends by itself
+			if n := waitersAfterAbandon(100 + other); n != 1 {
+				t.Fatalf("waiters after the call ended = %d, want 1", n)
+			}
+		}
+		if n := waitersAfterAbandon(7); n != 0 {
+			t.Errorf("waiters after the client's Abandon = %d, want 0", n)
+		}
+	})
 }
 
 // checkCrowds runs crowds at the new feature level and compares their view with the servers' state.
@@ -140,8 +202,10 @@ func checkCrowds(t *testing.T, look *client.Client, endpoints []string) {
 
 // TestUpgradeSingleNode checks that the new build reads the old build's data directory, even after
 // the old build was killed.
-func TestUpgradeSingleNode(t *testing.T) {
-	s := process.NewSingle(t).UseBinary(build.Release(t, *oldCommit)).Start().Members[0]
+func TestUpgradeSingleNode(t *testing.T) { forEachRelease(t, upgradeSingleNode) }
+
+func upgradeSingleNode(t *testing.T, old string, _ uint32) {
+	s := process.NewSingle(t).UseBinary(old).Start().Members[0]
 	c := process.NewClient(t, []string{s.Address})
 	var kept []*client.Lock
 	for i := range 50 {

@@ -33,7 +33,7 @@ func testQuotaAndArbitraryUser(t *testing.T, r *release) {
 	}
 }
 
-// testReleasedChart upgrades from the last release, first with its values and then with some that it lacks.
+// testReleasedChart upgrades from a release, first with its values and then with some that it lacks.
 func testReleasedChart(t *testing.T, r *release) {
 	r.setValues("")
 	r.helm("install", "distlock", filepath.Join(build.CheckOut(t, "ba02cb0"), "docs/deploy/helm/distlock"), "--wait", "-f", "base.yaml")

@@ -9,9 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/build"
 )
 
 const (
@@ -88,6 +92,24 @@ func (c checkout) fails(command string, parts ...string) {
 
 func TestRepositoryHasOneVersion(t *testing.T) {
 	newCheckout(t).run(version + ` check "$(` + version + ` current)"`)
+}
+
+// TestChangelogListsTheReleases checks the headings below the first, which describes this checkout.
+// A release candidate has a section only until its version is released.
+func TestChangelogListsTheReleases(t *testing.T) {
+	var got, want []string
+	headings := regexp.MustCompile(`(?m)^## ([^,\n]+)`).FindAllStringSubmatch(checkout{t, root}.read("CHANGELOG.md"), -1)
+	for _, heading := range headings[1:] {
+		if !strings.Contains(heading[1], "-rc.") {
+			got = append(got, heading[1])
+		}
+	}
+	for _, release := range slices.Backward(build.Releases) {
+		want = append(want, strings.TrimPrefix(release.Commit, "v"))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("earlier sections of the changelog = %q, want those of build.Releases, %q", got, want)
+	}
 }
 
 func TestSetChangesOnlyVersions(t *testing.T) {
