@@ -2,7 +2,9 @@ package stack
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock/lease"
@@ -59,7 +61,9 @@ func (w *world) change(edit func(*moment)) {
 
 func (w *world) injectFaults(d time.Duration) {
 	for end := w.now() + d; w.now() < end && !w.failed(); {
-		w.inject(pick(w.rand, w.kinds...))
+		if k := pick(w.rand, w.kinds...); !slices.Contains(strings.Split(*without, ","), string(k)) {
+			w.inject(k)
+		}
 		w.reconcile()
 		w.advance(time.Duration(w.rand.ExpFloat64() * float64(w.meanGap)))
 	}
@@ -89,10 +93,10 @@ func (w *world) inject(k kind) {
 			f.syncs[name] = syncTime
 		}
 	case partition:
-		side := append(shuffled(r, names)[:r.IntN(len(names)/2)], target)
+		side := withOthers(r, target, names, len(names)/2)
 		f.cuts = w.cutsBetween(side, slices.DeleteFunc(names, func(name string) bool { return slices.Contains(side, name) }))
 	case clientCut:
-		f.cuts = w.cutsBetween([]string{pick(r, w.clientHosts...)}, append(shuffled(r, names)[:r.IntN(len(names))], target))
+		f.cuts = w.cutsBetween([]string{pick(r, w.clientHosts...)}, withOthers(r, target, names, len(names)))
 	case forgotten:
 		f.host, f.until = pick(r, target, pick(r, w.clientHosts...)), w.now()
 	case transfer:
@@ -114,6 +118,12 @@ func (w *world) inject(k kind) {
 	if !w.sparesMajority || len(timeline{next}.connectedMajorities("operator")) > 0 {
 		w.begin(f)
 	}
+}
+
+// withOthers returns a random group of at most size members that includes the target.
+func withOthers(r *rand.Rand, target string, members []string, size int) []string {
+	others := slices.DeleteFunc(shuffled(r, members), func(name string) bool { return name == target })
+	return append(others[:r.IntN(size)], target)
 }
 
 func (w *world) inService() (names []string) {

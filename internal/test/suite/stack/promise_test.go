@@ -3,6 +3,7 @@ package stack
 import (
 	"math/bits"
 	"slices"
+	"testing"
 	"time"
 )
 
@@ -97,4 +98,48 @@ func subsets(list []string) (all [][]string) {
 		all = append(all, subset)
 	}
 	return all
+}
+
+func TestPromise(t *testing.T) {
+	const s = time.Second
+	disks := func(n1, n2, n3 time.Duration) fault {
+		return fault{kind: unevenDisks, syncs: map[string]time.Duration{"n1": n1, "n2": n2, "n3": n3}}
+	}
+	kill := func(member string) fault { return fault{kind: killed, host: member} }
+	cut := func(links ...link) fault { return fault{kind: partition, cuts: links} }
+	at := func(when time.Duration, leader string, faults ...fault) moment {
+		return moment{at: when, leader: leader, faults: faults, voters: []string{"n1", "n2", "n3"}}
+	}
+	joining := func(m moment) moment {
+		m.changing = "n4"
+		return m
+	}
+	// n1 leads at first, and the last acknowledged renewal is sent at 10 s.
+	for name, row := range map[string]struct {
+		changes  timeline
+		ttl      time.Duration
+		promised bool
+	}{
+		"no fault":                {nil, 5 * s, true},
+		"all disks hang":          {timeline{at(11*s, "n1", disks(hangs, hangs, hangs))}, 5 * s, true},
+		"the leader's disk hangs": {timeline{at(11*s, "n1", disks(hangs, 0, 0))}, 5 * s, true},
+		"a member with a hung disk makes the majority": {timeline{at(1*s, "n2", disks(hangs, 0, 0)), at(11*s, "n2", disks(hangs, 0, 0), kill("n3"))}, 5 * s, true},
+		"the leader changes without a reason":          {timeline{at(11*s, "n2", disks(hangs, hangs, hangs))}, 5 * s, true},
+		"the leader dies":                              {timeline{at(11*s, "", kill("n1"))}, 5 * s, true},
+		"the leader dies, syncs take 0.8 s, TTL 10 s":  {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 10 * s, true},
+		"the leader dies, syncs take 0.8 s, TTL 5 s":   {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
+		"the leader dies, another disk hangs":          {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
+		"disks hang during a transfer":                 {timeline{at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs))}, 30 * s, false},
+		"two members die":                              {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
+		"two members were down long before":            {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
+		"a member dies while another joins":            {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
+		"the leader is cut off in one direction":       {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
+		"the client does not reach the leader":         {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
+		"the client reaches only one member":           {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
+	} {
+		faults := append(timeline{at(0, "n1")}, row.changes...)
+		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s, at: 10*s + row.ttl*5/6}); got != row.promised {
+			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
+		}
+	}
 }

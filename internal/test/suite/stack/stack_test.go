@@ -29,6 +29,7 @@ import (
 var (
 	showLogs  = flag.Bool("logs", false, "print the logs of the servers and clients with a failure")
 	keepGoing = flag.Bool("keep-going", false, "report every failing seed, instead of stopping at the first")
+	without   = flag.String("without", "", "skip the kinds of faults in this comma-separated list, to look past a known bug")
 )
 
 func TestOverlappingFaults(t *testing.T) {
