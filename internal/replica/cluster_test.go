@@ -1184,7 +1184,7 @@ func TestHeartbeatFromLaterTerm(t *testing.T) {
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(r.self), Addr: []byte(address)},
 			Term:      term + 1,
 		}
-		if err := r.transport.AppendEntries(r.self, address, heartbeat, &raft.AppendEntriesResponse{}); err != nil {
+		if err := r.transport.NetworkTransport.AppendEntries(r.self, peer.Target(r.self, address), heartbeat, &raft.AppendEntriesResponse{}); err != nil {
 			t.Fatal(err)
 		}
 		_, err := propose(r, &machine.Declare{Name: "x"})

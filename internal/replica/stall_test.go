@@ -221,6 +221,20 @@ func TestHungLeaderDoesNotBlockElection(t *testing.T) {
 	})
 }
 
+// TestHeartbeatsEndWithTheTerm lets raft itself step down, while its replication waits for the hung write.
+func TestHeartbeatsEndWithTheTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 5)
+		old := s.leader()
+		others := s.others(old)
+		s.kill(s.nodes[others[0]])
+		s.net.set(true, bothDirections(old.nodeID, others[2:]...)...)
+		s.disks[old.nodeID].Set(hangs)
+		go commit(old) // one write does not block raft's loop
+		s.awaitCommit(3*time.Second, old)
+	})
+}
+
 // TestIsolatedHungLeaderResumes covers a leader that nobody can replace, and that loses its majority for a while.
 func TestIsolatedHungLeaderResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -71,6 +71,9 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	if err := t.checkDisk(); err != nil {
 		return err
 	}
+	if t.hasLeft(args.Term) { // raft ends its heartbeats only after a message that may be waiting for a hung disk
+		return errObsolete
+	}
 	if !isHeartbeat(args) {
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
 			return err
