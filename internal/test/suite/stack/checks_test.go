@@ -153,7 +153,8 @@ func (w *world) checkRecovery(majority []string) {
 	}
 	w.notef("recovered")
 	w.replacing.suspended = false
-	w.resumeFaults()
+	// The faults that healMajority has made permanent get an end again.
+	w.reschedule(func(end time.Duration) time.Duration { return min(end, w.now()+between(w.rand, 0, 20*time.Second)) })
 }
 
 // probe acquires a new lock every second, and stores the first token.

@@ -17,6 +17,8 @@ type injector struct {
 	replacing replacing
 	// sparesMajority skips the faults that would leave no connected majority. Little happens without one, and nothing is promised.
 	sparesMajority bool
+	// aimsAtRequests begins each fault just as a script sends requests. At a random time, few are in flight.
+	aimsAtRequests bool
 }
 
 // families lists the kinds of faults. A kind that appears twice is twice as likely.
@@ -38,8 +40,8 @@ func (w *world) chooseFaults() {
 			w.kinds = append(w.kinds, shuffled(w.rand, family)[:count]...)
 		}
 	}
-	w.meanGap = pick(w.rand, 2*time.Second, 4*time.Second, 6*time.Second)
-	w.sparesMajority = w.rand.IntN(3) > 0
+	w.meanGap = pick(w.rand, time.Second, 2*time.Second, 4*time.Second)
+	w.sparesMajority, w.aimsAtRequests = w.rand.IntN(3) > 0, w.rand.IntN(4) > 0
 }
 
 func (w *world) current() moment {
@@ -66,6 +68,9 @@ func (w *world) injectFaults(d time.Duration) {
 		}
 		w.reconcile()
 		w.advance(time.Duration(w.rand.ExpFloat64() * float64(w.meanGap)))
+		if w.aimsAtRequests {
+			w.advanceUntil(ttls[0], w.sending)
+		}
 	}
 }
 
@@ -86,7 +91,8 @@ func (w *world) inject(k kind) {
 	case unevenDisks:
 		f.syncs = w.unevenSyncs(names)
 	case allDisks:
-		f.until = w.now() + between(r, time.Second, pick(r, 5*time.Second, 10*time.Second, 30*time.Second))
+		ttl := pick(r, ttls[0], ttls[0], ttls[0], ttls[0], ttls[1], ttls[2])
+		f.until = w.now() + between(r, ttl/2, ttl) // leases become late, but need not expire
 		f.syncs = make(map[string]time.Duration)
 		syncTime := pick(r, hangs, between(r, slowSync, 5*time.Second))
 		for _, name := range names {
@@ -113,11 +119,30 @@ func (w *world) inject(k kind) {
 	default:
 		f.host = target
 	}
-	next := w.current()
-	next.faults = append(slices.Clone(next.faults), f)
-	if !w.sparesMajority || len(timeline{next}.connectedMajorities("operator")) > 0 {
+	if !w.sparesMajority || w.leavesMajority(f) {
 		w.begin(f)
 	}
+}
+
+// leavesMajority reports whether a majority would be running and connected despite another fault.
+func (w *world) leavesMajority(f fault) bool {
+	next := w.current()
+	next.faults = append(slices.Clone(next.faults), f)
+	return len(timeline{next}.connectedMajorities("operator")) > 0
+}
+
+// leaveBareMajority prolongs the faults, and kills every follower that the majority can spare. That shows
+// whether each of the others really counts.
+func (w *world) leaveBareMajority() {
+	until := w.now() + ttls[0]
+	w.reschedule(func(end time.Duration) time.Duration { return max(end, until) })
+	now := w.current()
+	for _, name := range shuffled(w.rand, now.voters) {
+		if f := (fault{kind: killed, host: name, until: until}); name != now.leader && w.leavesMajority(f) {
+			w.begin(f)
+		}
+	}
+	w.advance(ttls[0])
 }
 
 // withOthers returns a random group of at most size members that includes the target.
@@ -345,11 +370,11 @@ func (f fault) without(isHealthy func(host string) bool) (rest fault, remains bo
 	return rest, rest.host != "" || len(rest.syncs)+len(rest.cuts) > 0
 }
 
-// resumeFaults gives the faults that healMajority made permanent an end again.
-func (w *world) resumeFaults() {
+// reschedule changes when each fault ends.
+func (w *world) reschedule(until func(end time.Duration) time.Duration) {
 	w.change(func(m *moment) {
 		for i := range m.faults {
-			m.faults[i].until = min(m.faults[i].until, w.now()+between(w.rand, 0, 20*time.Second))
+			m.faults[i].until = until(m.faults[i].until)
 		}
 	})
 }
@@ -357,10 +382,6 @@ func (w *world) resumeFaults() {
 // healAll ends all faults.
 func (w *world) healAll() {
 	w.notef("healing all")
-	w.change(func(m *moment) {
-		for i := range m.faults {
-			m.faults[i].until = 0
-		}
-	})
+	w.reschedule(func(time.Duration) time.Duration { return 0 })
 	w.advance(tick)
 }

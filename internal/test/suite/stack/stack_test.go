@@ -111,6 +111,9 @@ func (w *world) run() {
 	const rounds = 3
 	for round := 1; round <= rounds && !w.failed(); round++ {
 		w.injectFaults(between(w.rand, 5*time.Second, 30*time.Second))
+		if w.rand.IntN(2) == 0 && len(w.current().faults) > 0 {
+			w.leaveBareMajority()
+		}
 		if w.rand.IntN(3) > 0 {
 			w.checkRecovery(w.healMajority())
 		}
@@ -128,9 +131,16 @@ func (w *world) run() {
 const tick = 50 * time.Millisecond
 
 // advance lets time pass, unless the run has failed.
-func (w *world) advance(d time.Duration) {
+func (w *world) advance(d time.Duration) { w.advanceUntil(d, nil) }
+
+// advanceUntil is advance, but returns early after a signal.
+func (w *world) advanceUntil(d time.Duration, signal <-chan struct{}) {
 	for end := w.now() + d; w.now() < end && !w.failed(); {
-		time.Sleep(min(tick, end-w.now()))
+		select {
+		case <-time.After(min(tick, end-w.now())):
+		case <-signal:
+			return
+		}
 		w.endFaults(func(f fault) bool { return f.until <= w.now() })
 		w.reconcile()
 		w.continueReplacement()

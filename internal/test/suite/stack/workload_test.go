@@ -25,6 +25,7 @@ type workload struct {
 	operator    *client.Client // no fault hits its host
 	watchers    []*watcher
 	recorder    recorder
+	sending     chan struct{} // signals to an injector that is waiting that a script is about to send requests
 }
 
 // user is a client on a host of its own.
@@ -56,6 +57,7 @@ func (w *world) connect(host string, first *member) user {
 }
 
 func (w *world) startWorkload() {
+	w.sending = make(chan struct{})
 	voters := w.current().voters
 	newUser := func(host string) user {
 		w.clientHosts = append(w.clientHosts, host)
@@ -138,11 +140,11 @@ type scriptedLease struct {
 }
 
 // renewByHand keeps a few leases alive with Admin.KeepAlive, as scripts do. Unlike the client's renewer,
-// they are often late, mix TTLs in one request, and send requests that overlap.
+// they are often late, mix TTLs in one request, and repeat a request before it is answered.
 func (w *world) renewByHand(r *rand.Rand, u user) {
 	var leases []*scriptedLease
-	for range pick(r, 2, 2, 3) {
-		l := &scriptedLease{ttl: pick(r, ttls[0], ttls[0], ttls[1])}
+	for range pick(r, 2, 2, 2, 3) {
+		l := &scriptedLease{ttl: pick(r, ttls[0], ttls[0], ttls[0], ttls[1])}
 		leases = append(leases, l)
 		w.tasks.Go(func() {
 			for sleep(w.ctx, 200*time.Millisecond) {
@@ -154,8 +156,12 @@ func (w *world) renewByHand(r *rand.Rand, u user) {
 		})
 	}
 	for sleep(w.ctx, between(r, 0, ttls[0])) {
-		for range 1 + r.IntN(3) {
-			chosen, timeout := shuffled(r, leases)[:1+r.IntN(len(leases))], between(r, time.Second, 10*time.Second)
+		select {
+		case w.sending <- struct{}{}:
+		default:
+		}
+		chosen, timeout := shuffled(r, leases)[:1+r.IntN(len(leases))], between(r, time.Second, 15*time.Second)
+		for range pick(r, 1, 2, 2, 2) {
 			w.tasks.Go(func() { w.keepAlive(u, chosen, timeout) })
 			sleep(w.ctx, between(r, 0, 100*time.Millisecond))
 		}
