@@ -33,12 +33,9 @@ var (
 )
 
 func TestOverlappingFaults(t *testing.T) {
-	if !explore.Long() {
-		return
-	}
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, and each collection shrinks stacks that grow again
 	failed := 0
-	for seed := range explore.Seeds(t, 0) {
+	for seed := range explore.Seeds(t, 3) {
 		report := play(t, seed)
 		switch {
 		case report == "":

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,7 +27,7 @@ type workload struct {
 	operator    *client.Client // no fault hits its host
 	watchers    []*watcher
 	recorder    recorder
-	sending     chan struct{} // signals to an injector that is waiting that a script is about to send requests
+	sending     chan struct{} // see announceRequest
 }
 
 // user is a client on a host of its own.
@@ -140,11 +142,11 @@ type scriptedLease struct {
 }
 
 // renewByHand keeps a few leases alive with Admin.KeepAlive, as scripts do. Unlike the client's renewer,
-// they are often late, mix TTLs in one request, and repeat a request before it is answered.
+// they are often late, mix TTLs in one request, and send requests that overlap.
 func (w *world) renewByHand(r *rand.Rand, u user) {
 	var leases []*scriptedLease
-	for range pick(r, 2, 2, 2, 3) {
-		l := &scriptedLease{ttl: pick(r, ttls[0], ttls[0], ttls[0], ttls[1])}
+	for _, ttl := range []time.Duration{ttls[0], ttls[0], pick(r, ttls...)} {
+		l := &scriptedLease{ttl: ttl}
 		leases = append(leases, l)
 		w.tasks.Go(func() {
 			for sleep(w.ctx, 200*time.Millisecond) {
@@ -155,30 +157,40 @@ func (w *world) renewByHand(r *rand.Rand, u user) {
 			}
 		})
 	}
-	for sleep(w.ctx, between(r, 0, ttls[0])) {
-		select {
-		case w.sending <- struct{}{}:
-		default:
-		}
-		chosen, timeout := shuffled(r, leases)[:1+r.IntN(len(leases))], between(r, time.Second, 15*time.Second)
-		for range pick(r, 1, 2, 2, 2) {
-			w.tasks.Go(func() { w.keepAlive(u, chosen, timeout) })
+	for w.ctx.Err() == nil {
+		next := w.now() + between(r, ttls[0]/3, ttls[0])
+		round := append(slices.Collect(slices.Chunk(shuffled(r, leases), 1)), leases) // each on its own, and then all
+		announced := r.IntN(len(round))
+		var requests sync.WaitGroup
+		for i, chosen := range round {
+			if i == announced {
+				w.announceRequest()
+			}
+			requests.Go(func() { w.keepAlive(u, chosen) })
 			sleep(w.ctx, between(r, 0, 100*time.Millisecond))
 		}
+		requests.Wait()
+		sleep(w.ctx, next-w.now())
 	}
 }
 
-func (w *world) keepAlive(u user, leases []*scriptedLease, timeout time.Duration) {
+// announceRequest wakes the injector, if it waits for a request.
+func (w *world) announceRequest() {
+	select {
+	case w.sending <- struct{}{}:
+	default:
+	}
+}
+
+func (w *world) keepAlive(u user, leases []*scriptedLease) {
 	var ids []uint64
 	for _, l := range leases {
 		if id := l.id.Load(); id != 0 {
 			ids = append(ids, id)
 		}
 	}
-	ctx, cancel := context.WithTimeout(w.ctx, timeout)
-	defer cancel()
 	sent := w.now()
-	renewed, err := u.Admin().KeepAlive(ctx, ids...)
+	renewed, err := u.Admin().KeepAlive(w.ctx, ids...)
 	for i, ttl := range renewed {
 		w.recordRenewal(ids[i], sent, ttl)
 	}
