@@ -31,7 +31,7 @@ func newHosts(t *testing.T) hosts {
 	return h
 }
 
-func (h hosts) dial() (near, far net.Conn, err error) {
+func dial(h hosts) (near, far net.Conn, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if near, err = h.client.DialContext(ctx, "tcp", h.listener.Addr().String()); err == nil {
@@ -75,7 +75,7 @@ func TestNetworkFaults(t *testing.T) {
 					}
 				}
 				h := newHosts(t)
-				near, far, err := h.dial()
+				near, far, err := dial(h)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -84,7 +84,7 @@ func TestNetworkFaults(t *testing.T) {
 				far.Write([]byte{1})
 				check("the server's read", receive(far), row.toServer)
 				check("the client's read", receive(near), row.toClient)
-				_, _, err = h.dial()
+				_, _, err = dial(h)
 				check("a new dial", err, row.dial)
 				h.setLinkToServer(memnet.Up)
 				check("the server's read after the repair", receive(far), row.late)
