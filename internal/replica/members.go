@@ -313,12 +313,12 @@ func (m *membership) checkQuorum(next []raft.Server, id string) error {
 func (m *membership) live(servers []raft.Server, enough int) map[raft.ServerID]*peerpb.AboutResponse {
 	for deadline := time.Now().Add(time.Second); ; {
 		live := make(map[raft.ServerID]*peerpb.AboutResponse)
-		term, last, maxLag := m.raft.CurrentTerm(), m.raft.LastIndex(), m.maxLag()
+		term, minIndex := m.raft.CurrentTerm(), m.caughtUpIndex()
 		if contains(servers, m.self) {
 			live[m.self] = m.about()
 		}
 		for id, about := range m.queryOthers(servers, time.Second) {
-			if about.GetTerm() == term && about.GetLastIndex()+maxLag >= last {
+			if about.GetTerm() == term && about.GetLastIndex() >= minIndex {
 				live[id] = about
 			}
 		}

@@ -85,10 +85,11 @@ func (w *stallWatch) checkLeadership() {
 // disks. This node's own view would not do: they must hold an election and commit entries without it.
 func (w *stallWatch) canTakeOver(successor raft.Server) bool {
 	others := without(voters(w.configuration().Servers), w.self)
-	working := w.successors(peer.Gather(others, func(s raft.Server) (raft.ServerID, *peerpb.AboutResponse, error) {
+	answers := peer.Gather(others, func(s raft.Server) (raft.ServerID, *peerpb.AboutResponse, error) {
 		about, err := w.awaitSync(peer.EndpointOf(successor), peer.EndpointOf(s))
 		return s.ID, about, err
-	}))
+	})
+	working := rankSuccessors(others, answers, 0, w.caughtUpIndex()) // a voter that is cut off from this node may be in any term
 	return len(working) >= w.quorum() && contains(working, successor.ID)
 }
 

@@ -12,8 +12,13 @@ import (
 
 // successors is rankSuccessors for this node's voters and log.
 func (c *core) successors(answers map[raft.ServerID]*peerpb.AboutResponse) []raft.Server {
+	return rankSuccessors(voters(c.configuration().Servers), answers, c.raft.CurrentTerm(), c.caughtUpIndex())
+}
+
+// caughtUpIndex returns the index from which a member counts as caught up.
+func (c *core) caughtUpIndex() uint64 {
 	last := c.raft.LastIndex()
-	return rankSuccessors(voters(c.configuration().Servers), answers, c.raft.CurrentTerm(), last-min(c.maxLag(), last))
+	return last - min(c.maxLag(), last)
 }
 
 // rankSuccessors returns the voters that have answered, and have reached the leader's term and minIndex.
