@@ -24,7 +24,7 @@ func (r *Replica) Confirm(term uint64, done func(error)) { r.confirmer.confirm(t
 // confirmer proves that this node still leads.
 type confirmer struct {
 	*core
-	transferring atomic.Bool // nothing is confirmed during a leadership transfer
+	transferring atomic.Bool // a leadership transfer has just begun, and nothing is confirmed
 }
 
 // confirmTimeout limits how long a voter may take to report its term.

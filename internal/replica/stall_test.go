@@ -127,6 +127,19 @@ func TestHungLeaderJudgesByItsSuccessorsLinks(t *testing.T) {
 			s.awaitCommit(3*time.Second, old)
 		})
 	})
+	t.Run("the leader's link, since before its term", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			first := s.leader()
+			s.isolate(first.nodeID, true)
+			old := s.leader(first.nodeID)
+			time.Sleep(2 * time.Second)
+			s.hang(old)
+			bystander := s.third(first, old)
+			s.net.set(false, bothDirections(first.nodeID, bystander.nodeID)...)
+			s.awaitCommit(5*time.Second, old)
+		})
+	})
 	t.Run("the followers' link", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newDiskScene(t, 3)
@@ -255,6 +268,20 @@ func TestIsolatedHungLeaderResumes(t *testing.T) {
 		s.setAll(fastSync)
 		elapsed.AtMost(t, time.Second, "a commit after the repair", func() { commit(leader) })
 		s.wantElections(term, 0)
+	})
+}
+
+// TestRenewalsResumeWhileTransferHangs lets all disks hang just after a transfer has tested them.
+func TestRenewalsResumeWhileTransferHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		leader, renewals := s.leader(), s.renewals()
+		target, _ := leader.server(s.nodes[s.others(leader)[0]].self)
+		s.setAll(hangs)
+		s.hang(leader)
+		go leader.membership.endTerm(target, 0)
+		time.Sleep(10 * time.Second)
+		wantPauseBelow(t, "renewals", renewals, 1200*time.Millisecond)
 	})
 }
 

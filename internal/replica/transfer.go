@@ -81,7 +81,8 @@ func (m *membership) transfer(id string) (string, error) {
 	}
 }
 
-// endTerm runs raft's transfer, during which nothing is renewed. It gets extra time for slow disks.
+// endTerm runs raft's transfer, which gets extra time for slow disks. Renewals pause meanwhile, but only for an
+// election timeout, because a disk that hangs now may block the transfer for good.
 func (m *membership) endTerm(to raft.Server, extra time.Duration) error {
 	m.leadership.prepareHandover()
 	defer m.leadership.setLeaving(nil)
@@ -89,6 +90,7 @@ func (m *membership) endTerm(to raft.Server, extra time.Duration) error {
 	defer m.setRaftElectionTimeout(m.cfg.ElectionTimeout)
 	m.confirmer.transferring.Store(true)
 	defer m.confirmer.transferring.Store(false)
+	defer time.AfterFunc(m.cfg.ElectionTimeout, func() { m.confirmer.transferring.Store(false) }).Stop()
 	return m.wait(func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) })
 }
 
