@@ -199,7 +199,9 @@ func (w *world) logger(host string) *zap.Logger {
 	if !*showLogs {
 		return zap.NewNop()
 	}
-	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{NameKey: "name", MessageKey: "message", ConsoleSeparator: " ", EncodeDuration: zapcore.StringDurationEncoder})
+	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{
+		NameKey: "name", MessageKey: "message", ConsoleSeparator: " ", EncodeDuration: zapcore.StringDurationEncoder,
+	})
 	return zap.New(zapcore.NewCore(encoder, zapcore.AddSync(traceWriter{w}), zap.DebugLevel)).Named(host)
 }
 
@@ -256,7 +258,8 @@ func (w *world) describeMembers() string {
 			fmt.Fprintf(&b, "  %s does not run\n", m.name)
 			continue
 		}
-		fmt.Fprintf(&b, "  %s: term %d, names leader %q, leads in raft: %v, sync time %v, sees", m.name, v.term, v.leader, m.replica().Followed() != nil, m.process.syncTime)
+		fmt.Fprintf(&b, "  %s: term %d, names leader %q, leads in raft: %v, sync time %v, sees",
+			m.name, v.term, v.leader, m.replica().Followed() != nil, m.process.syncTime)
 		for _, other := range v.members {
 			fmt.Fprintf(&b, " %s (%s, applied %d)", other.ID, other.Role, other.AppliedIndex)
 		}

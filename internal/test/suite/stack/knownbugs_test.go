@@ -19,11 +19,17 @@ func isKnownClientBug(t timeline, l loss) bool {
 	isFollowerSilent := ever(func(m moment) bool {
 		return slices.ContainsFunc(m.silentVoters(l.client), func(member string) bool { return member != period[0].leader })
 	})
-	losesLeader := ever(func(m moment) bool { return m.leader != period[0].leader || slices.Contains(m.silentVoters(l.client), m.leader) })
+	// The client needs 15 s to notice that an idle connection was forgotten.
+	isStandbyDead := slices.ContainsFunc(t.during(l.renewed-15*time.Second, l.at), func(m moment) bool {
+		return slices.ContainsFunc(m.voters, func(member string) bool { return member != m.leader && m.has(member, forgotten) })
+	})
+	losesLeader := ever(func(m moment) bool {
+		return m.leader != period[0].leader || slices.Contains(m.silentVoters(l.client), m.leader)
+	})
 	switch {
 	case isLeaderSilent && l.ttl <= 5*time.Second: // it reaches the next leader too late
 		return true
-	case isFollowerSilent && losesLeader: // it waits too long for a standby that is silent
+	case (isFollowerSilent || isStandbyDead) && losesLeader: // it waits too long for a standby that is silent
 		return true
 	}
 	return ever(func(m moment) bool { return m.has(l.client, forgotten) }) // it tries each dead standby before it dials

@@ -105,16 +105,17 @@ func (w *world) run() {
 	w.startCluster(pick(w.rand, 3, 3, 5))
 	w.startWorkload()
 	w.advance(between(w.rand, time.Second, 4*time.Second))
-	const rounds = 3
-	for round := 1; round <= rounds && !w.failed(); round++ {
+	// After a failure, the remaining steps are skipped, so that the report shows the state that failed.
+	happens := func(chance float64) bool { return w.rand.Float64() < chance && !w.failed() }
+	for _, fullRecovery := range []float64{0.5, 0.5, 1} {
 		w.injectFaults(between(w.rand, 5*time.Second, 30*time.Second))
-		if w.rand.IntN(2) == 0 && len(w.current().faults) > 0 {
+		if happens(0.5) && len(w.current().faults) > 0 {
 			w.leaveBareMajority()
 		}
-		if w.rand.IntN(3) > 0 {
+		if happens(0.67) {
 			w.checkRecovery(w.healMajority())
 		}
-		if round == rounds || w.rand.IntN(2) == 0 {
+		if happens(fullRecovery) {
 			w.healAll()
 			w.checkRecovery(nil)
 		}
