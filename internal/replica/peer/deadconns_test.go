@@ -48,42 +48,40 @@ func startOnHost(t *testing.T, hosts *memnet.Network, name string, dials *atomic
 	return n, self
 }
 
-func TestOnlyDeadConnectionsAreReplaced(t *testing.T) {
-	setLinks := func(hosts *memnet.Network, state memnet.Link) {
-		hosts.SetLinks(func(_, _ string) memnet.Link { return state })
+// wantDialsAfter makes a call during a fault, and another a second later, which must succeed.
+func wantDialsAfter(t *testing.T, fault func(*memnet.Network), want int32) {
+	hosts := memnet.NewNetwork(time.Millisecond)
+	var dials atomic.Int32
+	caller, _ := startOnHost(t, hosts, "n1", &dials)
+	_, callee := startOnHost(t, hosts, "n2", &dials)
+	call := func() error {
+		_, err := Call(caller, callee, 250*time.Millisecond, peerpb.PeerServiceClient.Term, &peerpb.TermRequest{})
+		return err
 	}
-	for name, row := range map[string]struct {
-		fault     func(*memnet.Network)
-		wantDials int32 // with the probe
-	}{
-		"forgotten": {func(hosts *memnet.Network) { hosts.Forget("n1") }, 3},
-		"paused": {func(hosts *memnet.Network) {
-			setLinks(hosts, memnet.Stalled)
-			time.AfterFunc(900*time.Millisecond, func() { setLinks(hosts, memnet.Up) })
-		}, 2},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				hosts := memnet.NewNetwork(time.Millisecond)
-				var dials atomic.Int32
-				caller, _ := startOnHost(t, hosts, "n1", &dials)
-				_, callee := startOnHost(t, hosts, "n2", &dials)
-				call := func() error {
-					_, err := Call(caller, callee, 250*time.Millisecond, peerpb.PeerServiceClient.Term, &peerpb.TermRequest{})
-					return err
-				}
-				if err := call(); err != nil {
-					t.Fatal(err)
-				}
-				row.fault(hosts)
-				if call() == nil {
-					t.Fatal("a call succeeded during the fault")
-				}
-				time.Sleep(time.Second)
-				if err := call(); err != nil || dials.Load() != row.wantDials {
-					t.Errorf("call = %v after %d dials, want success after %d", err, dials.Load(), row.wantDials)
-				}
-			})
-		})
+	if err := call(); err != nil {
+		t.Fatal(err)
 	}
+	fault(hosts)
+	if call() == nil {
+		t.Fatal("a call succeeded during the fault")
+	}
+	time.Sleep(time.Second)
+	if err := call(); err != nil || dials.Load() != want {
+		t.Errorf("call = %v after %d dials, want success after %d, with the probe", err, dials.Load(), want)
+	}
+}
+
+func TestForgottenConnectionIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wantDialsAfter(t, func(hosts *memnet.Network) { hosts.Forget("n1") }, 3)
+	})
+}
+
+func TestPausedMemberKeepsItsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wantDialsAfter(t, func(hosts *memnet.Network) {
+			hosts.SetLinks(func(_, _ string) memnet.Link { return memnet.Stalled })
+			time.AfterFunc(900*time.Millisecond, func() { hosts.SetLinks(func(_, _ string) memnet.Link { return memnet.Up }) })
+		}, 2)
+	})
 }
