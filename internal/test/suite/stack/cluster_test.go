@@ -118,7 +118,7 @@ func (w *world) start(m *member) {
 		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: w.dataDir(m), SegmentBytes: 64 << 10,
 		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join,
 		Listen: p.sockets.Listen, Dial: p.sockets.DialContext, Logger: w.logger(fmt.Sprint(m.name, "#", m.starts+1)),
-		Clock: &busyClock{Clock: clockwork.NewRealClock(), onBusy: func() { w.notef("%s is in a busy loop", m.name) }},
+		Clock: &busyClock{Clock: clockwork.NewRealClock(), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }},
 	}
 	if m.join == "" {
 		cfg.InitialCluster = w.initialPeers
