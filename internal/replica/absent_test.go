@@ -15,6 +15,7 @@ import (
 	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/lease"
 )
 
 // replaceLeader adds n4, makes it the leader, and removes the previous one.
@@ -56,6 +57,22 @@ func TestAbsentMemberAcceptsReplacement(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRetryDoesNotTrustUncommittedChange repeats a removal that the leader has stored, but cannot commit.
+func TestRetryDoesNotTrustUncommittedChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		leader := s.leader()
+		member := s.nodes[s.others(leader)[0]]
+		s.setAll(hangs)
+		s.disks[leader.nodeID].Set(fastSync)
+		leader.raft.RemoveServer(member.self, 0, 0)
+		time.Sleep(100 * time.Millisecond)
+		if err := leader.RemoveMember(member.nodeID); !errors.Is(err, lease.ErrOutcomeUnknown) {
+			t.Errorf("RemoveMember = %v, want an unknown outcome", err)
+		}
+	})
 }
 
 // useHostOnlyCertificates puts every node on its own host, with a certificate that names only that host.

@@ -118,8 +118,11 @@ func (m *membership) change(fn func() error) error {
 	}
 	m.changing.Lock()
 	defer m.changing.Unlock()
+	settled := m.configuration().Index <= m.raft.CommitIndex()
 	err := fn()
 	switch {
+	case err == nil && !settled: // a retry may have found its change in an entry that the next leader deletes
+		return lease.ErrOutcomeUnknown
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return m.notLeader()
 	case errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrEnqueueTimeout):
