@@ -108,6 +108,9 @@ func (c *cluster) tryStart(cfg Config) (*node, error) {
 		for l := range r.Leadership() {
 			n.mu.Lock()
 			n.state = l
+			if l.Hint == cfg.ClientAddress {
+				c.t.Errorf("%s redirects clients to itself", cfg.NodeID)
+			}
 			n.mu.Unlock()
 		}
 	}()

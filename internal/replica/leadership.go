@@ -40,7 +40,10 @@ func (l *leadership) watch() {
 	for {
 		known, _, changed := l.leader.watch()
 		var retry <-chan time.Time
-		state := lease.Leadership{Hint: known.client}
+		var state lease.Leadership
+		if !known.isSelf { // a former leader must not redirect clients to itself
+			state.Hint = known.client
+		}
 		if l.raft.State() == raft.Leader && !l.stalled.Load() {
 			term := l.raft.CurrentTerm()
 			if reported.Leader && reported.Term == term {
