@@ -149,7 +149,10 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 		e.triggerElection()
 		return
 	}
-	ready, rank := e.readyVoters(without(all, e.lost))
+	ready, rank := e.readyVoters(without(all, e.lost), e.cfg.ElectionTimeout/10) // a second silent member must cost little time
+	if len(ready)+1 < e.quorum() {
+		ready, rank = e.readyVoters(without(all, e.lost), e.cfg.ElectionTimeout/4)
+	}
 	if waited < time.Duration(rank)*e.cfg.ElectionTimeout/4 || !e.winsPreVote(term+1, all, ready) {
 		return
 	}
@@ -164,9 +167,9 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 
 // readyVoters returns the other voters that respond and are not waiting for their disks, and how many
 // of them have their turn before this node: those with a longer log, or else a lower ID.
-func (e *elector) readyVoters(all []raft.Server) (ready []raft.Server, rank int) {
+func (e *elector) readyVoters(all []raft.Server, timeout time.Duration) (ready []raft.Server, rank int) {
 	own := e.raft.LastIndex()
-	answers := e.queryOthers(all, e.cfg.ElectionTimeout/4)
+	answers := e.queryOthers(all, timeout)
 	for _, s := range all {
 		about := answers[s.ID]
 		if about == nil || about.GetWriting() {

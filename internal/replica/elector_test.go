@@ -75,7 +75,7 @@ func TestFollowersHaveDistinctRanks(t *testing.T) {
 		eventually(t, "one order", func() bool {
 			sum := 0
 			for _, id := range c.others(leader) {
-				_, rank := c.nodes[id].elector.readyVoters(without(leader.servers(), leader.self))
+				_, rank := c.nodes[id].elector.readyVoters(without(leader.servers(), leader.self), time.Second)
 				sum += rank
 			}
 			return sum == 1

@@ -535,6 +535,16 @@ func TestSilentLeaderIsReplacedAfterOneTimeout(t *testing.T) {
 	}
 }
 
+func TestSecondSilentMemberHardlyDelaysElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 5)
+		old := s.leader()
+		s.isolate(s.others(old)[0], true)
+		s.isolate(old.nodeID, true)
+		elapsed.AtMost(t, 1150*time.Millisecond, "the failover", func() { s.leader(old.nodeID) })
+	})
+}
+
 func TestSlowDisksAreNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDiskScene(t, 3)
