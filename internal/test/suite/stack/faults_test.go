@@ -189,6 +189,7 @@ func (w *world) cutsBetween(these, those []string) (cuts []link) {
 
 func (w *world) begin(f fault) {
 	w.notef("+ %v", f)
+	f.began = w.now()
 	w.change(func(m *moment) { m.faults = append(m.faults, f) })
 	switch f.kind {
 	case powerCut, killed:
@@ -207,7 +208,7 @@ func (w *world) endFaults(ends func(fault) bool) {
 	var remaining []fault
 	faults := w.current().faults
 	for _, f := range faults {
-		if w.isStillStopping(f) || !ends(f) {
+		if w.isUnfinished(f) || !ends(f) {
 			remaining = append(remaining, f)
 		} else {
 			w.notef("- %v", f)
@@ -218,12 +219,20 @@ func (w *world) endFaults(ends func(fault) bool) {
 	}
 }
 
-func (w *world) isStillStopping(f fault) bool {
-	if f.kind != stopped {
-		return false
+// isUnfinished reports whether a server may still be carrying out a stop or a transfer.
+func (w *world) isUnfinished(f fault) bool {
+	switch f.kind {
+	case stopped:
+		p := w.member(f.host).process
+		return p != nil && p.stopping
+	case transfer: // it outlives the operator's call, and first waits for a few syncs
+		var slowest time.Duration
+		for _, m := range w.members {
+			slowest = max(slowest, w.current().syncTime(m.name))
+		}
+		return w.now() < f.began+8*min(slowest, 5*time.Second)
 	}
-	p := w.member(f.host).process
-	return p != nil && p.stopping
+	return false
 }
 
 // transferTo asks for a leadership transfer, as an operator would.
@@ -321,7 +330,7 @@ func (w *world) healMajority() (healthy []string) {
 	isHealthy := func(host string) bool { return slices.Contains(healthy, host) || slices.Contains(w.clientHosts, host) }
 	var remaining []fault
 	for _, f := range now.faults {
-		if f, remains := f.without(isHealthy); remains || w.isStillStopping(f) {
+		if f, remains := f.without(isHealthy); remains || w.isUnfinished(f) {
 			remaining = append(remaining, f)
 		}
 	}

@@ -39,6 +39,7 @@ type fault struct {
 	host  string                   // "" for a fault of disks or links
 	syncs map[string]time.Duration // by member
 	cuts  []link
+	began time.Duration
 	until time.Duration
 }
 
