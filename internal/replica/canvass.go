@@ -11,11 +11,11 @@ import (
 
 // canvass tracks this node's part in an election, which on slow disks outlasts raft's timeouts.
 type canvass struct {
-	mu       sync.Mutex
-	term     uint64    // of its latest candidacy
-	pending  int       // unanswered vote requests in that term
-	rejected bool      // a voter has rejected it in that term
-	votedAt  time.Time // when it voted for another candidate; zero once a leader has called
+	mu      sync.Mutex
+	term    uint64    // of its latest candidacy
+	pending int       // unanswered vote requests in that term
+	closed  bool      // a voter has rejected it in that term, or raft no longer counts the votes
+	votedAt time.Time // when it voted for another candidate; zero once a leader has called
 }
 
 // begin and end enclose a vote request.
@@ -23,7 +23,7 @@ func (c *canvass) begin(term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if term > c.term {
-		c.term, c.pending, c.rejected = term, 0, false
+		c.term, c.pending, c.closed = term, 0, false
 	}
 	if term == c.term {
 		c.pending++
@@ -35,15 +35,22 @@ func (c *canvass) end(term uint64, rejected bool) {
 	defer c.mu.Unlock()
 	if term == c.term {
 		c.pending--
-		c.rejected = c.rejected || rejected
+		c.closed = c.closed || rejected
 	}
+}
+
+// closeBefore ends the candidacies of earlier terms.
+func (c *canvass) closeBefore(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = c.closed || c.term < term
 }
 
 // isOpen reports whether the candidacy in a term has unanswered requests and no rejection.
 func (c *canvass) isOpen(term uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return term == c.term && c.pending > 0 && !c.rejected
+	return term == c.term && c.pending > 0 && !c.closed
 }
 
 func (c *canvass) setVoted(at time.Time) {

@@ -545,6 +545,23 @@ func TestSecondSilentMemberHardlyDelaysElection(t *testing.T) {
 	})
 }
 
+// TestFormerLeaderAwaitsNoOldVote cuts off a new leader whose request for a silent member's vote is still pending.
+func TestFormerLeaderAwaitsNoOldVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		silent := s.leader()
+		s.isolate(silent.nodeID, true)
+		next := s.leader(silent.nodeID)
+		last := s.third(silent, next)
+		s.net.set(true, bothDirections(next.nodeID, last.nodeID)...)
+		time.Sleep(1100 * time.Millisecond)
+		eventually(t, "it is a candidate again", func() bool { next.triggerElection(); return next.isCandidate() })
+		time.Sleep(5 * time.Second) // its pre-vote fails
+		s.net.set(false, bothDirections(next.nodeID, last.nodeID)...)
+		elapsed.AtMost(t, 2*time.Second, "the election", func() { s.leader(silent.nodeID) })
+	})
+}
+
 func TestSlowDisksAreNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDiskScene(t, 3)

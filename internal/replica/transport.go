@@ -208,6 +208,7 @@ func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, arg
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *transport) RequestPreVote(id raft.ServerID, address raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	t.node.canvass.closeBefore(args.Term) // a candidate's term rises only after its pre-vote
 	return t.NetworkTransport.RequestPreVote(id, peer.Target(id, address), args, resp)
 }
 
