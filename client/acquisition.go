@@ -36,6 +36,8 @@ type acquisition struct {
 	wait                 *wait              // nil unless the queued request's lease needs renewing
 
 	leaseBefore   leaseSnapshot // only under a Lease
+	searched      time.Duration // how long it took to find a leader, which does not count toward the wait
+	maxSearch     time.Duration // the limit for searched; 0 once a leader may have queued the request
 	untilDeadline time.Duration // the wait derived from the context's deadline; 0 if that does not apply
 
 	// first holds the first attempt's messages inline to avoid allocations.
@@ -111,6 +113,9 @@ func requestID() uint64 { return rand.Uint64N(1<<63-1) + 1 }
 // lease that other clients may also use.
 func sharedLeaseRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
 
+// maxLeaderSearch is how long a member normally looks for a leader before it returns NOT_LEADER.
+const maxLeaderSearch = 2500 * time.Millisecond
+
 // attempt sends the request once.
 func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemptOptions) (*pb.Hold, error) {
 	op := &a.first.op
@@ -127,19 +132,27 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	if a.o.wait != nil {
 		left := *a.o.wait
 		if a.attempted && left > 0 {
-			left = max(left-(a.c.now()-a.began), time.Millisecond) // never 0, so that a retry keeps its queue position
+			elapsed := a.sent - a.began
+			a.searched = max(a.searched, min(elapsed, a.maxSearch))
+			left = max(left-(elapsed-a.searched), time.Millisecond) // never 0, so that a retry keeps its queue position
 		}
 		a.req.Wait = durationpb.New(left)
 	}
 	opts.cluster = a.cluster
 	repeat := a.attempted
 	a.attempted, a.earlierMaybeReceived = true, a.maybeReceived
+	received := conn.received.Load()
 	answer, err := conn.send(ctx, op, opts)
 	if err == nil {
 		a.maybeReceived = true
 		return answer.GetAcquire().GetHold(), nil
 	}
 	e := toError(err)
+	unanswered := conn.isSilent() && conn.received.Load() == received
+	foundNoLeader := e.Reason == reason.NotLeader && a.c.now()-a.sent < maxLeaderSearch
+	if !isUnsent(err) && !unanswered && !foundNoLeader {
+		a.maxSearch = 0
+	}
 	// A deposed leader also returns NOT_LEADER for a queued request, which keeps its position.
 	redirected := e.Reason == reason.NotLeader && a.o.wait != nil && *a.o.wait == 0
 	a.maybeReceived = a.maybeReceived || !isUnsent(err) && !redirected
@@ -225,6 +238,10 @@ func (a *acquisition) configureWait(ctx context.Context) (total, perAttempt time
 		a.untilDeadline, o.wait = early, &a.untilDeadline
 		a.req.WaitForever, a.began = false, a.c.now()
 	case o.wait != nil:
+		a.maxSearch = a.c.conns.callTimeout * 3 / 4 // the rest is for the response
+		if early > 0 {
+			a.maxSearch = min(a.maxSearch, early-*o.wait)
+		}
 		return *o.wait + a.c.conns.callTimeout, 0
 	}
 	return 0, 0

@@ -63,33 +63,44 @@ func (cs *connections) doIn(ctx context.Context, in *cluster, op *pb.Operation) 
 	return answer, cs.asUnavailable(err)
 }
 
-// tryOnce makes one attempt of an operation at the current endpoint. After an
-// error it fails over, unless stay accepts that error.
-func (cs *connections) tryOnce(ctx context.Context, op *pb.Operation, opts attemptOptions, stay func(error) bool) (*pb.Answer, error) {
-	conn, _, err := cs.pick()
-	if err != nil {
-		return nil, err
-	}
+// A first round that finds no leader goes on for electionTries more attempts, because an election normally takes milliseconds.
+const electionTries, electionPause = 6, 25 * time.Millisecond
+
+// tryRound makes an attempt of an operation, and further ones while failOver has a new place for them, but
+// none after the timeout of one attempt. It does not fail over if stay accepts the error.
+func (cs *connections) tryRound(ctx context.Context, op *pb.Operation, opts attemptOptions, stay func(error) bool) (*pb.Answer, error) {
 	cs.beginCall()
 	defer cs.inFlight.Add(-1)
-	if op.GetKeepAlive() != nil {
-		cs.renewals.Add(1)
-		defer cs.renewals.Add(-1)
-		if conn.isCold() {
-			opts.timeout = coldTimeout(opts.timeout)
+	began, extra := time.Now(), 0
+	if cs.failures.Load() == 0 {
+		extra = electionTries
+	}
+	for tries := 1; ; tries++ {
+		conn, err := cs.pick()
+		if err != nil {
+			return nil, err
 		}
-		conn.renewals.Add(1)
-		defer conn.renewals.Add(-1)
+		answer, err := conn.send(ctx, copyOperation(op), opts)
+		if err == nil {
+			cs.noteSuccess()
+			return answer, nil
+		}
+		if errors.Is(err, ErrClosed) {
+			return nil, err
+		}
+		e := toError(err)
+		if ctx.Err() != nil || stay(e) {
+			return nil, e
+		}
+		again := cs.failOver(conn, e)
+		if !again && mayRetry(e) && extra > 0 {
+			extra--
+			again = sleep(ctx, electionPause)
+		}
+		if !again || time.Since(began) >= opts.timeout || tries == maxEndpoints {
+			return nil, e
+		}
 	}
-	answer, err := conn.send(ctx, op, opts)
-	if err == nil || errors.Is(err, ErrClosed) {
-		return answer, err
-	}
-	e := toError(err)
-	if !stay(e) {
-		cs.failOver(conn, e.Leader)
-	}
-	return nil, e
 }
 
 // expiredContextError is the error of a call whose context was done before the call began,
@@ -106,8 +117,8 @@ func (cs *connections) asUnavailable(err error) error {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	e := &Error{Code: codes.Unavailable, Message: noResponse}
-	return &unavailableError{endpointErrors{{cs.endpoints[cs.current], e}}, e, err}
+	e := &Error{Code: codes.Unavailable, Message: cs.current.describeSilence()}
+	return &unavailableError{endpointErrors{{cs.current, e}}, e, err}
 }
 
 // targetsCurrentHolders reports whether an operation applies to the holders that a lock has

@@ -148,7 +148,7 @@ func (q *cleanup) run() {
 // attempt sends a task once, and reports whether it is done.
 func (q *cleanup) attempt(t *task) bool {
 	in := cmp.Or(t.cluster, q.conns.cluster.Load())
-	answer, err := q.conns.tryOnce(q.ctx, copyOperation(t.op), attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isRejected)
+	answer, err := q.conns.tryRound(q.ctx, t.op, attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isRejected)
 	switch id := answer.GetGrant().GetLeaseId(); {
 	case id != 0:
 		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})

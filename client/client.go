@@ -297,7 +297,8 @@ func (c *Client) Close() error {
 	case <-ctx.Done():
 	}
 	if c.renewal.kept.Load() == 0 {
-		return c.shutDown(released)
+		c.shutDown(released)
+		return nil
 	}
 	c.conns.refuseCalls()
 	go func() { // ends after the last function has returned
@@ -308,12 +309,11 @@ func (c *Client) Close() error {
 }
 
 // shutDown closes the connections, and waits for the client's goroutines and for released.
-func (c *Client) shutDown(released <-chan struct{}) error {
-	err := c.conns.close()
+func (c *Client) shutDown(released <-chan struct{}) {
+	c.conns.close()
 	c.renewal.group.Wait()
 	c.cleanup.group.Wait()
 	<-released
-	return err
 }
 
 // closeTimeout limits how long Close waits for the server.

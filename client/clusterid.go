@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -91,6 +92,9 @@ func (cs *connections) addClusterID(ctx context.Context, method string) (_ conte
 
 // interceptCall adds the cluster ID to a unary call, or learns it from the response.
 func (c *connection) interceptCall(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if method == healthpb.Health_Check_FullMethodName { // a probe outlives an interruption
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
 	token := c.pool.token.latest()
 	ctx, target, added, err := c.pool.addClusterID(ctx, method)
 	if err != nil {
@@ -100,10 +104,11 @@ func (c *connection) interceptCall(ctx context.Context, method string, req, repl
 	if target != nil && !added {
 		opts = append(slices.Clip(opts), grpc.Header(&header))
 	}
-	if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
+	ctx, finish := c.interruptible(ctx)
+	if err := finish(invoke(ctx, method, req, reply, cc, opts...)); err != nil {
 		return c.handleRejection(target, token, err)
 	}
-	c.noteReceived()
+	c.received.Add(1)
 	if ids := header.Get(wire.ClusterKey); len(ids) > 0 {
 		c.pool.observeCluster(target, ids[0])
 	}
@@ -117,11 +122,13 @@ func (c *connection) interceptStream(ctx context.Context, desc *grpc.StreamDesc,
 	if err != nil {
 		return nil, err
 	}
+	ctx, finish := c.interruptible(ctx)
+	handle := func(err error) error { return c.handleRejection(target, token, finish(err)) }
 	stream, err := open(ctx, desc, cc, method, opts...)
 	if err != nil {
-		return nil, c.handleRejection(target, token, err)
+		return nil, handle(err)
 	}
-	return interceptedStream{stream, func(err error) error { return c.handleRejection(target, token, err) }}, nil
+	return interceptedStream{stream, handle}, nil
 }
 
 type interceptedStream struct {
@@ -130,7 +137,12 @@ type interceptedStream struct {
 }
 
 // RecvMsg implements grpc.ClientStream. It returns the error that ends the stream.
-func (s interceptedStream) RecvMsg(m any) error { return s.handle(s.ClientStream.RecvMsg(m)) }
+func (s interceptedStream) RecvMsg(m any) error {
+	if err := s.ClientStream.RecvMsg(m); err != nil {
+		return s.handle(err)
+	}
+	return nil
+}
 
 // handleRejection handles a server's rejection of a call's target cluster or credentials,
 // and returns the error for the call. token is the bearer token from before the call.
@@ -145,7 +157,7 @@ func (c *connection) handleRejection(target *cluster, token string, err error) e
 		// connection or stream, which presents the files' current contents.
 		e := toError(err)
 		if e.Reason == reason.CertificateExpired {
-			c.pool.drop(c)
+			c.retire()
 		} else if !c.pool.token.replaced(token) {
 			return err
 		}
@@ -188,11 +200,11 @@ func (cs *connections) switchCluster(target *cluster, id string) (was string) {
 		return ""
 	}
 	cs.events.clusterChanged(func() { cs.cluster.Store(&cluster{id}) })
-	for _, c := range cs.conns {
-		if c == nil {
+	for _, e := range cs.endpoints {
+		if e.conn == nil {
 			continue
 		}
-		if s := c.stream.Load(); s != nil {
+		if s := e.conn.stream.Load(); s != nil {
 			s.cancel() // the next operation opens a stream to the new cluster
 		}
 	}

@@ -2,10 +2,8 @@ package client
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,23 +11,23 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/keepalive"
 
+	"github.com/distlock/distlock/internal/clientnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // connections manages the endpoints, the connection and stream to each of them, and the
-// identity of the current cluster.
+// identity of the current cluster. DESIGN.md lists its rules.
 //
-// Calls run on their callers' goroutines. One goroutine runs watchLiveness, each
-// stream has two, and a detour has some while it searches for the leader.
+// Calls run on their callers' goroutines. One goroutine runs watchLiveness, each stream has
+// two, and each probe, name lookup and search for the leader has its own.
 type connections struct {
 	*env
-	events serverEvents
-	busy   chan struct{}  // signals watchLiveness that a call has begun
-	group  sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
+	events     serverEvents
+	busy       chan struct{}  // signals watchLiveness that a call has begun
+	group      sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
+	network    clientnet.Network
+	loneTarget bool // the user gave one endpoint
 
 	// Set by options.
 	dialOptions     []grpc.DialOption
@@ -43,23 +41,18 @@ type connections struct {
 	lastTLS     atomic.Pointer[tls.Config] // the last valid configuration read from tlsFiles
 	cluster     atomic.Pointer[cluster]    // the cluster that responded most recently; replaced under mu
 	inFlight    atomic.Int64               // calls that are awaiting a response
-	renewals    atomic.Int64               // how many of them are renewals
-	slowProbe   atomic.Int64               // how long the last liveness probe took
-	shortestTTL atomic.Int64               // the shortest TTL of any session so far; set by renewal
-	sawSilence  atomic.Bool                // a server has been found silent since the last renewal
+	failures    atomic.Uint64              // since the last success; changed under mu
+	shortestTTL atomic.Int64               // of any session so far, or 0; set by renewal
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since
 	refusing    atomic.Bool                // Close has returned, but some locks are still renewed
 
 	mu             sync.Mutex // guards what follows
-	endpoints      []string
-	conns          []*connection // by endpoint; nil until first use
-	current        int           // the endpoint in use
-	lastAlive      time.Time     // when a liveness check last succeeded
-	redials        redialLimit
-	standby        standbyLimit
+	endpoints      []*endpoint
+	current        *endpoint
+	sawSilence     bool // a connected server has gone silent since the last success
+	rebalances     backoff
 	fastestRenewal time.Duration
-	renewed        bool // a renewal has succeeded since the last failover
 }
 
 // serverEvents receives the notifications that servers push.
@@ -71,56 +64,10 @@ type serverEvents struct {
 	clusterChanged func(publish func())
 }
 
-// connection is the gRPC connection to one endpoint, and what is known about the
-// server there.
-type connection struct {
-	*grpc.ClientConn
-	pool     *connections
-	index    int // index into pool.endpoints
-	endpoint string
-	dials    dialLimit // guarded by pool.mu
-
-	// These hold the value of level.connects, so that they expire when gRPC reconnects.
-	servedOn  atomic.Int64 // when an operation last succeeded
-	stoppedOn atomic.Int64 // when the server said that it is stopping
-
-	renewals atomic.Int64  // in flight
-	received atomic.Uint64 // responses and stream messages
-	silent   atomic.Bool   // nothing has been received since a probe timed out
-	level    serverLevel
-	stream   atomic.Pointer[stream] // nil until first use; set under pool.mu
-	noStream atomic.Bool            // the server, or a proxy in front of it, supports only unary calls
-	detour   atomic.Pointer[detour] // nil unless the server is a follower; set under pool.mu
-}
-
-// isUsable reports whether c, which may be nil, is connected to a server that is neither silent nor stopping.
-func (c *connection) isUsable() bool {
-	return c != nil && c.GetState() == connectivity.Ready && !c.silent.Load() && !c.isClosing()
-}
-
-// isClosing reports whether the server has closed the connection, or is about to.
-func (c *connection) isClosing() bool {
-	connects := c.level.connects.Load()
-	if connects == 0 {
-		return false
-	}
-	return c.stoppedOn.Load() == connects || c.GetState() == connectivity.Idle
-}
-
-func (c *connection) noteReceived() {
-	c.received.Add(1)
-	c.silent.Store(false)
-}
-
-func (c *connection) locks() pb.LockServiceClient    { return pb.NewLockServiceClient(c) }
-func (c *connection) leases() pb.LeaseServiceClient  { return pb.NewLeaseServiceClient(c) }
-func (c *connection) admin() pb.ClusterServiceClient { return pb.NewClusterServiceClient(c) }
-
 func (cs *connections) init(e *env, events serverEvents) {
-	cs.env, cs.events, cs.callTimeout = e, events, 10*time.Second
+	cs.env, cs.events, cs.callTimeout, cs.fastestRenewal = e, events, 10*time.Second, time.Hour
 	cs.busy = make(chan struct{}, 1)
 	cs.cluster.Store(&cluster{})
-	cs.shortestTTL.Store(int64(time.Hour))
 }
 
 // open validates the endpoints and the credentials. It does not connect yet.
@@ -128,13 +75,13 @@ func (cs *connections) open(endpoints []string) error {
 	if len(endpoints) == 0 {
 		endpoints = []string{DefaultEndpoint}
 	}
-	cs.endpoints = mapSlice(endpoints, strings.TrimSpace) // allow lists such as "a:50051, b:50051"
-	cs.conns = make([]*connection, len(endpoints))
-	for _, e := range cs.endpoints {
-		if why := checkEndpoint(e); why != "" {
-			return invalid("endpoint", fmt.Sprintf("invalid endpoint %q: %s; use HOST:PORT, such as %s", e, why, DefaultEndpoint))
+	for _, target := range mapSlice(endpoints, strings.TrimSpace) { // allow lists such as "a:50051, b:50051"
+		if why := checkEndpoint(target); why != "" {
+			return invalid("endpoint", fmt.Sprintf("invalid endpoint %q: %s; use HOST:PORT, such as %s", target, why, DefaultEndpoint))
 		}
+		cs.endpoints = append(cs.endpoints, &endpoint{target: target, host: newHost(target)})
 	}
+	cs.current, cs.loneTarget, cs.network = cs.endpoints[0], len(endpoints) == 1, clientnet.From(cs.dialOptions)
 	if err := cs.loadCredentials(); err != nil {
 		return err
 	}
@@ -164,28 +111,21 @@ func checkEndpoint(endpoint string) string {
 	return ""
 }
 
-// pick returns the connection to the current endpoint, and the number of endpoints.
-func (cs *connections) pick() (conn *connection, endpoints int, err error) {
+// maxEndpoints limits the endpoints that lookups and redirects add.
+const maxEndpoints = 32
+
+func (cs *connections) endpointCount() int {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	conn, err = cs.connect(cs.current)
-	return conn, len(cs.endpoints), err
+	return len(cs.endpoints)
 }
 
 // all returns a connection to each usable endpoint, and the first error.
 func (cs *connections) all() (list []*connection, first error) {
-	return cs.matching(func(string) bool { return true })
-}
-
-// matching is like all, but only for the endpoints that match.
-func (cs *connections) matching(match func(endpoint string) bool) (list []*connection, first error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for i, endpoint := range cs.endpoints {
-		if !match(endpoint) {
-			continue
-		}
-		if conn, err := cs.connect(i); err == nil {
+	for _, e := range cs.endpoints {
+		if conn, err := cs.connect(e); err == nil {
 			list = append(list, conn)
 		} else if first == nil {
 			first = err
@@ -194,116 +134,43 @@ func (cs *connections) matching(match func(endpoint string) bool) (list []*conne
 	return list, first
 }
 
-// connect returns the connection to an endpoint. It replaces one that has failed to connect, if another
-// dial is due; until then, calls on it fail immediately. The caller must hold cs.mu.
-func (cs *connections) connect(i int) (*connection, error) {
+// connect returns an endpoint's connection, and replaces a useless one if another dial is due. Until then,
+// calls to an endpoint that is down fail immediately. The caller must hold cs.mu.
+func (cs *connections) connect(e *endpoint) (_ *connection, err error) {
 	if cs.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
-	old := cs.conns[i]
-	if old != nil && !old.dials.allow(old.GetState()) {
-		return old, nil
+	state := e.state()
+	if (state == down && e.dials.allow(maxDialPause)) || (state == silent && cs.mayRedialSilent(e)) {
+		cs.discard(e)
 	}
-	c, err := cs.newConnection(cs.endpoints[i])
-	if err != nil {
-		return nil, err
+	if e.conn == nil {
+		e.conn, err = cs.newConnection(e)
+	} else if e.conn.calls.Load().Err() != nil {
+		e.conn.acceptCalls()
 	}
-	c.index, cs.conns[i] = i, c
-	if old != nil {
-		c.dials = old.dials
-		cs.closeLater(old)
-	}
-	return c, nil
+	return e.conn, err
 }
 
-// newConnection returns a connection that is not in the pool yet. It connects on first use.
-func (cs *connections) newConnection(endpoint string) (*connection, error) {
-	c := &connection{pool: cs, endpoint: endpoint, level: serverLevel{sem: make(chan struct{}, 1)}}
-	opts := append([]grpc.DialOption{
-		grpc.WithTransportCredentials(countingCredentials{cs.transportCredentials(), &c.level.connects, &cs.reached}),
-		// gRPC would keep redialing a dead server that no call needs, so connect decides when to dial.
-		// The delay also limits a handshake, which watchLiveness ends much sooner.
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 2 * time.Minute, MaxDelay: 2 * time.Minute}}),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
-		grpc.WithDisableServiceConfig(),
-		// Ignore HTTPS_PROXY, which is meant for web traffic: a lock service is usually nearby,
-		// and the proxy would see plaintext. To use a proxy, pass a dialer.
-		grpc.WithNoProxy(),
-		// With dynamic windows, gRPC would send a ping with every message.
-		grpc.WithStaticStreamWindowSize(1 << 20),
-		grpc.WithStaticConnWindowSize(1 << 20),
-		grpc.WithChainUnaryInterceptor(c.interceptCall),
-		grpc.WithChainStreamInterceptor(c.interceptStream),
-	}, cs.dialOptions...)
-	if cs.tls != nil || cs.tlsFiles != nil { // TLS has its own buffer
-		opts = append(opts, grpc.WithReadBufferSize(0))
+// discard makes the next call to an endpoint dial again. The calls on the old connection get a second
+// to finish. The caller must hold cs.mu.
+func (cs *connections) discard(e *endpoint) {
+	if old := e.conn; old != nil {
+		e.conn = nil
+		cs.group.Go(func() {
+			sleep(cs.ctx, time.Second)
+			old.Close()
+		})
 	}
-	if cs.token != nil {
-		opts = append(opts, grpc.WithPerRPCCredentials(cs.token))
-	}
-	var err error
-	c.ClientConn, err = grpc.NewClient("passthrough:///"+strings.ReplaceAll(c.endpoint, "%", "%25"), opts...) // escape the % in an IPv6 zone
-	if err != nil {
-		return nil, fmt.Errorf("endpoint %q: %w", c.endpoint, err)
-	}
-	return c, nil
 }
 
-// drop closes a connection. The next call to its endpoint gets a new one.
-func (cs *connections) drop(c *connection) {
+// close cancels the client's context, closes the connections, and waits for the goroutines.
+func (cs *connections) close() {
 	cs.mu.Lock()
-	if cs.conns[c.index] == c {
-		cs.conns[c.index] = nil
+	for _, e := range cs.endpoints {
+		cs.discard(e)
 	}
-	cs.mu.Unlock()
-	c.Close()
-}
-
-// maxEndpoints limits the number of endpoints, including those learned from redirects.
-const maxEndpoints = 32
-
-// failOver switches to the leader if it is a known endpoint, otherwise to the next one.
-// It does nothing if another call has already switched away from the failed one.
-func (cs *connections) failOver(failed *connection, leader string) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	switch i := slices.Index(cs.endpoints, leader); {
-	case cs.current != failed.index:
-	case i >= 0:
-		cs.current = i
-	case leader != "": // a member that the user did not list, and that may be unreachable
-		cs.beginDetour(failed, leader)
-		fallthrough
-	default:
-		cs.current = cs.nextEndpoint()
-	}
-}
-
-// nextEndpoint returns the endpoint to try after the current one. The first failure after a renewal
-// leads to the standby. Further ones go in order, so that every endpoint is tried. The caller must hold cs.mu.
-func (cs *connections) nextEndpoint() int {
-	first := cs.renewed
-	cs.renewed = false
-	if standbys := cs.standbys(); first && len(standbys) > 0 {
-		return standbys[0]
-	}
-	return (cs.current + 1) % len(cs.endpoints)
-}
-
-// close cancels the client's context, waits for the streams and the liveness check to
-// stop, and closes the connections.
-func (cs *connections) close() error {
-	cs.mu.Lock()
 	cs.cancel()
 	cs.mu.Unlock()
 	cs.group.Wait()
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	var errs []error
-	for _, c := range cs.conns {
-		if c != nil {
-			errs = append(errs, c.Close())
-		}
-	}
-	return errors.Join(errs...)
 }

@@ -1,243 +1,193 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
-
 	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
 	// leaderGrace is how long operations wait for the first search. The leader's stream is worth
 	// a short wait, because only a stream pushes losses and recalls.
-	leaderGrace   = 100 * time.Millisecond
-	searchTimeout = 2 * time.Second
-	// The pause between searches starts short, because the follower may be about to learn of a new leader.
-	minSearchPause, maxSearchPause = 50 * time.Millisecond, time.Second
+	leaderGrace    = 100 * time.Millisecond
+	searchTimeout  = 2 * time.Second
+	maxSearchPause = time.Second
 )
 
 // detour sends operations through a follower, which forwards unary calls but does not serve the
 // stream. The address that the leader advertises may be unreachable or belong to another server, so
-// the client switches only to one of its endpoints, or after a search has found the follower's own leader.
-//
-// Operations start further searches, so an idle client makes none. The detour ends when a search
-// finds the leader, or finds that the follower has none.
+// the client switches only to a standby, or after a search has found the follower's own leader.
 type detour struct {
 	follower *connection
-	// decided is done once operations no longer wait for the first search.
-	decided context.Context
-	// moved is canceled after leader is set to another connection.
-	moved  context.Context
-	move   context.CancelFunc
-	leader atomic.Pointer[connection]
+	ended    context.Context // done once a search has found the leader, or that the follower has none
+	end      context.CancelFunc
 
 	// Guarded by connections.mu.
-	advertised string // the leader's address according to the follower
-	searching  bool
-	dialed     *connection // by dialLeader
-	searched   time.Time   // when the last search ended
-	pause      time.Duration
+	decided   context.Context // done once operations no longer wait for the first search; nil before it
+	searching bool
+	searches  backoff
 }
 
-// handleRedirect starts a detour if err is a follower's rejection of an operation on the stream.
+// handleRedirect reroutes the next attempt if err is a follower's rejection of an operation on the stream.
 // It returns the error for the attempt.
 func (c *connection) handleRedirect(err error) error {
 	e, cs := *toError(err), c.pool
-	if e.Reason != reason.NotLeader {
-		return err
-	}
-	if e.Leader == "" {
-		cs.redial(c)
+	if e.Reason != reason.NotLeader || e.Leader == "" {
 		return err
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if i := slices.Index(cs.endpoints, e.Leader); i >= 0 && i != c.index && cs.conns[i].isUsable() && !cs.callerWaits() {
-		return err // failOver switches to the standby connection
+	if cs.current.conn == c {
+		cs.redirect(c, e.Leader)
 	}
-	cs.beginDetour(c, e.Leader)
-	e.Leader = c.endpoint // keeps failOver from switching, because the detour routes the next attempt
+	e.rerouted = true
 	return &e
 }
 
-// beginDetour makes sure that a follower has a detour. The caller must hold cs.mu.
-func (cs *connections) beginDetour(follower *connection, advertised string) {
-	if d := follower.detour.Load(); d != nil {
-		d.advertised = advertised
-		d.searchIfDue(func() {})
-		return
+// redirect switches to the leader if it is a standby, and reports that. Otherwise the follower has a detour
+// afterward. The caller must hold cs.mu.
+func (cs *connections) redirect(follower *connection, advertised string) (switched bool) {
+	cs.markFailed(follower.endpoint) // so that two members cannot redirect to each other forever
+	for _, e := range cs.standbys() {
+		if e.isAt(advertised) && e.failedAt == 0 {
+			cs.current = e
+			return true
+		}
 	}
-	d := &detour{follower: follower, advertised: advertised}
-	var decide context.CancelFunc
-	d.decided, decide = context.WithTimeout(cs.ctx, leaderGrace)
-	if !cs.callerWaits() { // the follower forwards renewals
-		decide()
+	if follower.detour.Load() == nil {
+		d := &detour{follower: follower}
+		d.ended, d.end = context.WithCancel(context.Background())
+		follower.detour.Store(d)
 	}
-	d.moved, d.move = context.WithCancel(context.Background())
-	follower.detour.Store(d)
-	d.searchIfDue(decide)
+	return false
 }
 
-// send makes one attempt of an operation; see connection.send.
-func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
-	cs := d.follower.pool
-	select {
-	case <-d.decided.Done():
-	case <-ctx.Done():
-		return nil, unsentError{status.FromContextError(ctx.Err()).Err()}
-	}
-	if leader := d.leader.Load(); leader != nil {
-		return leader.send(ctx, op, opts)
-	}
-	cs.mu.Lock()
-	d.searchIfDue(func() {})
-	cs.mu.Unlock()
+func (e *endpoint) isAt(advertised string) bool {
+	return e.target == advertised || e.address == advertised
+}
 
+// send makes one attempt of an operation; see connection.send. A renewal starts no search, because after
+// a failover thousands of holders would dial the leader at once; see afterRenewal.
+func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
+	if cs := d.follower.pool; op.GetKeepAlive() == nil {
+		cs.mu.Lock()
+		decided := d.startSearch()
+		cs.mu.Unlock()
+		select {
+		case <-decided:
+		case <-ctx.Done():
+			return nil, unsentError{status.FromContextError(ctx.Err()).Err()}
+		}
+	}
+	if d.ended.Err() != nil {
+		return nil, unsentError{errRetryAttempt}
+	}
 	call, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if op.GetAcquire().GetRequestId() != 0 { // a waiter moves to the leader's stream, and keeps its position
-		defer context.AfterFunc(d.moved, func() { cancel(errRetryAttempt) })()
+		defer context.AfterFunc(d.ended, func() { cancel(errRetryAttempt) })()
 	}
-	answer, err := d.follower.sendUnary(call, op, opts)
-	if err != nil && ctx.Err() == nil {
-		if e := toError(err); e.Reason == reason.NotLeader || e.Code == codes.DeadlineExceeded {
-			cs.redial(d.follower)
-		}
-	}
-	return answer, err
+	return d.follower.sendUnary(call, op, opts)
 }
 
-// dialLeader starts connecting to the advertised address, and reports whether it did. It does that once, and
-// only if the address is an endpoint. That costs less than a search. The caller must hold connections.mu.
-func (d *detour) dialLeader() bool {
-	cs := d.follower.pool
-	i := slices.Index(cs.endpoints, d.advertised)
-	if i < 0 || i == d.follower.index || d.dialed != nil {
-		return false
+// startSearch starts a search in the background, if one is due. It returns d.decided's channel. The caller
+// must hold connections.mu.
+func (d *detour) startSearch() <-chan struct{} {
+	cs, decide := d.follower.pool, func() {}
+	if d.decided == nil {
+		d.decided, decide = context.WithTimeout(cs.ctx, leaderGrace)
 	}
-	leader, err := cs.connect(i)
-	if err != nil {
-		return false
+	if d.searching || cs.ctx.Err() != nil || !d.searches.allow(maxSearchPause) {
+		decide()
+		return d.decided.Done()
 	}
-	d.dialed = leader
-	leader.Connect()
-	return true
-}
-
-// switchToDialed ends the detour if dialLeader has connected. The caller must hold connections.mu.
-func (d *detour) switchToDialed() bool {
-	return d.dialed.isUsable() && d.dialed.endpoint == d.advertised && d.switchLocked(d.dialed)
-}
-
-// searchIfDue starts a search in the background, which calls done when it ends. The caller must
-// hold connections.mu.
-func (d *detour) searchIfDue(done func()) {
-	if d.follower.pool.callerWaits() { // otherwise afterRenewal decides
-		d.startSearch(done)
-	}
-}
-
-// startSearch is searchIfDue without regard to the callers.
-func (d *detour) startSearch(done func()) {
-	cs := d.follower.pool
-	if d.searching || time.Since(d.searched) < d.pause || cs.ctx.Err() != nil {
-		return
-	}
-	first := d.pause == 0
-	d.searching, d.pause = true, min(max(2*d.pause, minSearchPause), maxSearchPause)
-	advertised := d.advertised
+	d.searching = true
 	cs.group.Go(func() {
-		defer done()
-		advertised := d.search(advertised, first)
+		defer decide()
+		d.search()
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
-		d.advertised, d.searching, d.searched = cmp.Or(advertised, d.advertised), false, time.Now()
+		d.searching = false
 	})
+	return d.decided.Done()
 }
 
-// search probes the follower, the other endpoints and the advertised address concurrently. The leader
-// may be among the endpoints under another name. The first search skips them if the advertised address
-// is one of them, because that is nearly always the leader. search returns the address that is advertised now.
-func (d *detour) search(advertised string, first bool) string {
+// search asks the follower for its leader, and probes the places where that may be.
+func (d *detour) search() {
 	cs := d.follower.pool
 	ctx, cancel := context.WithTimeout(cs.ctx, searchTimeout)
 	defer cancel()
-	var own serverRole
-	ownKnown := make(chan struct{}) // not a sync.Once, whose waiters would stop time in a synctest bubble
+	own := d.follower.probeRole(ctx)
+	if own.leader == "" {
+		if own.leads || own.follows { // its stream serves operations, or fails them at once
+			d.switchTo(d.follower)
+		}
+		return
+	}
+	var group sync.WaitGroup
+	listed, unlisted := d.candidates(own.leader)
 	try := func(c *connection) (adopted bool) {
 		role := c.probeRole(ctx)
-		<-ownKnown
-		if !role.leads || !role.sameCluster(own) || !d.switchTo(c) {
+		sameCluster := own.cluster == "" || own.cluster == role.cluster
+		if !role.leads || !sameCluster || !d.switchTo(c) {
 			return false
 		}
 		cancel()
 		return true
 	}
-	var group sync.WaitGroup
-	defer group.Wait()
-	conns, _ := cs.matching(func(endpoint string) bool { return endpoint == advertised })
-	if !first || len(conns) == 0 || advertised == d.follower.endpoint {
-		conns, _ = cs.all()
+	for _, c := range listed {
+		group.Go(func() { try(c) })
 	}
-	for _, c := range conns {
-		if c.index != d.follower.index {
-			group.Go(func() { try(c) })
-		}
+	if unlisted != nil && !try(unlisted) {
+		unlisted.Close()
 	}
-	if !slices.ContainsFunc(conns, func(c *connection) bool { return c.endpoint == advertised }) {
-		group.Go(func() {
-			if c, err := cs.newConnection(advertised); err == nil && !try(c) {
-				c.Close()
-			}
-		})
-	}
-	own = d.follower.probeRole(ctx)
-	close(ownKnown)
-	hasNoLeader := own.follows && own.leader == ""
-	if own.leads || hasNoLeader {
-		d.follower.detour.CompareAndSwap(d, nil) // its stream serves operations, or fails them at once
-		cancel()
-	}
-	return own.leader
+	group.Wait()
 }
 
-// switchTo ends the detour and makes leader the current connection. It returns false if it is too
-// late for that, or there is no room for another endpoint.
-func (d *detour) switchTo(leader *connection) bool {
+// candidates returns connections to the endpoints at an advertised address. If there is none, the leader may be
+// any endpoint under another name, or at a new one, whose connection the caller must close or pass to switchTo.
+func (d *detour) candidates(advertised string) (listed []*connection, unlisted *connection) {
 	cs := d.follower.pool
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	leader.noteServed()
-	return d.switchLocked(leader)
+	others := slices.DeleteFunc(slices.Clone(cs.endpoints), func(e *endpoint) bool { return e == d.follower.endpoint })
+	isAdvertised := func(e *endpoint) bool { return e.isAt(advertised) }
+	if slices.ContainsFunc(others, isAdvertised) {
+		others = slices.DeleteFunc(others, func(e *endpoint) bool { return !isAdvertised(e) })
+	} else if !isAdvertised(d.follower.endpoint) && len(cs.endpoints) < maxEndpoints {
+		unlisted, _ = cs.connect(&endpoint{target: advertised})
+	}
+	for _, e := range others {
+		if conn, err := cs.connect(e); err == nil {
+			listed = append(listed, conn)
+		}
+	}
+	return listed, unlisted
 }
 
-// switchLocked is switchTo for a caller that holds connections.mu.
-func (d *detour) switchLocked(leader *connection) bool {
+// switchTo ends the detour and makes conn the current connection. It returns false if it is too late for that.
+func (d *detour) switchTo(conn *connection) bool {
 	cs := d.follower.pool
-	i := slices.Index(cs.endpoints, leader.endpoint)
-	switch {
-	case cs.ctx.Err() != nil, d.leader.Load() != nil:
-		return false
-	case i < 0 && len(cs.endpoints) < maxEndpoints:
-		leader.index = len(cs.endpoints)
-		cs.endpoints, cs.conns = append(cs.endpoints, leader.endpoint), append(cs.conns, leader)
-	case i < 0, cs.conns[i] != leader:
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.ctx.Err() != nil || d.ended.Err() != nil {
 		return false
 	}
-	cs.current = leader.index
-	leader.detour.Store(nil)
+	if !slices.Contains(cs.endpoints, conn.endpoint) {
+		cs.endpoints = append(cs.endpoints, conn.endpoint)
+	}
+	if conn != d.follower {
+		cs.current = conn.endpoint
+	}
+	conn.detour.Store(nil)
 	d.follower.detour.CompareAndSwap(d, nil)
-	d.leader.Store(leader)
-	d.move()
+	d.end()
 	return true
 }
 
@@ -246,11 +196,6 @@ type serverRole struct {
 	leads, follows bool
 	leader         string // the address that a follower's leader advertises; "" if it knows none
 	cluster        string // "" if the server reports none
-}
-
-// sameCluster reports whether a server can be the leader of the follower's cluster.
-func (r serverRole) sameCluster(follower serverRole) bool {
-	return follower.follows && (follower.cluster == "" || follower.cluster == r.cluster)
 }
 
 // probeRole sends an empty renewal on a stream of its own. That needs no permission, changes

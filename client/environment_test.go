@@ -36,8 +36,8 @@ func TestNewFromEnv(t *testing.T) {
 		return &c.conns
 	}
 	setVariables(t, "TLS=", "TIMEOUT=", "TOKEN_FILE=")
-	if cs := open(); !slices.Equal(cs.endpoints, []string{DefaultEndpoint}) || cs.tlsFiles != nil || cs.token != nil {
-		t.Errorf("endpoints, TLS, token = %v, %v, %v, want the defaults", cs.endpoints, cs.tlsFiles, cs.token)
+	if cs := open(); !slices.Equal(targets(cs), []string{DefaultEndpoint}) || cs.tlsFiles != nil || cs.token != nil {
+		t.Errorf("endpoints, TLS, token = %v, %v, %v, want the defaults", targets(cs), cs.tlsFiles, cs.token)
 	}
 
 	token := filepath.Join(t.TempDir(), "token")
@@ -46,8 +46,8 @@ func TestNewFromEnv(t *testing.T) {
 	}
 	setVariables(t, "ENDPOINTS=a.invalid:1, b.invalid:2", "CONTEXT=prod", "TLS=1", "TIMEOUT=2.5", "TOKEN_FILE="+token)
 	cs := open()
-	if !slices.Equal(cs.endpoints, []string{"a.invalid:1", "b.invalid:2"}) || cs.callTimeout != 2500*time.Millisecond {
-		t.Errorf("endpoints, timeout = %v, %v, want those of the variables", cs.endpoints, cs.callTimeout)
+	if !slices.Equal(targets(cs), []string{"a.invalid:1", "b.invalid:2"}) || cs.callTimeout != 2500*time.Millisecond {
+		t.Errorf("endpoints, timeout = %v, %v, want those of the variables", targets(cs), cs.callTimeout)
 	}
 	if cs.tlsFiles == nil || cs.token.latest() != "Bearer secret" {
 		t.Errorf("TLS, token = %v, %q, want those of the variables", cs.tlsFiles, cs.token.latest())
@@ -102,4 +102,8 @@ func TestDefaultEndpointWarnsOfIgnoredVariable(t *testing.T) {
 			}
 		})
 	}
+}
+
+func targets(cs *connections) []string {
+	return mapSlice(cs.endpoints, func(e *endpoint) string { return e.target })
 }

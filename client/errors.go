@@ -130,6 +130,7 @@ type Error struct {
 	cluster    string // the server's cluster ID, if it rejected a request meant for another cluster
 	permanent  bool   // retries will fail until flags or files are changed
 	noListener bool   // no server is listening on the endpoint
+	rerouted   bool   // the client has already decided where the next attempt goes
 }
 
 // Error returns the server's one-line message.
@@ -194,8 +195,8 @@ func (u *unavailableError) Error() string {
 	case u.ctx == nil && u.all.noListeners():
 		before = "no server at "
 	}
-	for _, r := range u.all {
-		fmt.Fprintf(&b, "%s%s: %s", before, r.endpoint, r.err.Message)
+	for _, r := range u.all.byTarget() {
+		fmt.Fprintf(&b, "%s%s: %s", before, r.endpoint.target, r.err.Message)
 		before = "; "
 	}
 	return b.String()

@@ -2,82 +2,44 @@ package client
 
 import (
 	"context"
-	"errors"
-	"runtime"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-
-	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
-	probeInterval   = 250 * time.Millisecond
-	probeTimeout    = time.Second // unless a lease is short or the servers are far away
-	maxProbeTimeout = 10 * time.Second
+	minSilence, maxSilence = 250 * time.Millisecond, time.Second
+	// A slow server may be silent for patienceFactor times its last response time, up to maxPatience.
+	patienceFactor = 3
+	maxPatience    = 10 * time.Second
 )
 
-// watchLiveness probes the current server while calls are in flight, until Close. A
-// server may stop without closing its connections, or its packets may get lost, and a
-// wait for a lock has no timeout that would reveal this. The client leaves a silent
-// server for the next endpoint. Waiters keep their queue positions.
-func (cs *connections) watchLiveness() {
-	var silent []probe // since the last one that got a response
-	for cs.awaitSlowCall() {
-		cs.mu.Lock()
-		conn, endpoints := cs.conns[cs.current], len(cs.endpoints)
-		cs.mu.Unlock()
-		if conn == nil {
-			continue
-		}
-		p := probe{conn, time.Now(), conn.received.Load()}
-		if cs.responds(p) {
-			silent = nil
-			continue
-		}
-		cs.logLater(zap.DebugLevel, "liveness probe timed out", zap.String("endpoint", conn.endpoint))
-		// Only closing the connection makes a waiting call move. Renewals are repeated anyway, so
-		// without such a call the connection stays open, in case the server is merely slow.
-		if cs.callerWaits() {
-			cs.drop(conn)
-		}
-		conn.silent.Store(true)
-		cs.sawSilence.Store(true)
-		silent = append(silent, p)
-		if len(silent) >= endpoints { // only a new connection or more time can help
-			cs.slowProbe.Store(int64(time.Since(p.began)))
-			for _, p := range silent {
-				cs.dropIfSilent(p)
-			}
-			silent = nil
-		}
-		cs.failOver(conn, "")
+// silenceTimeout is how long a server may be silent while a call waits. distlock run stops its command a quarter
+// of the TTL after a renewal was due, so an eighth leaves time for another server.
+func (cs *connections) silenceTimeout() time.Duration {
+	if ttl := time.Duration(cs.shortestTTL.Load()); ttl > 0 {
+		return min(max(ttl/8, minSilence), maxSilence)
 	}
+	return maxSilence
 }
 
-// awaitSlowCall returns true once a call is in flight at the end of a pause, and false if the client is
-// closed first. An idle client does not wake up.
-func (cs *connections) awaitSlowCall() bool {
-	for {
-		if cs.inFlight.Load() == 0 {
+// watchLiveness makes calls leave a silent server, until Close. A server may stop without closing its
+// connections, or its packets may get lost, and a wait for a lock has no timeout that would reveal this.
+func (cs *connections) watchLiveness() {
+	for cs.ctx.Err() == nil {
+		if cs.inFlight.Load() == 0 { // an idle client does not wake up
 			select {
 			case <-cs.busy:
 			case <-cs.ctx.Done():
-				return false
 			}
 		}
-		if !sleep(cs.ctx, min(probeInterval, cs.silenceTimeout()/2)) {
-			return false
-		}
-		select { // discard the signal of calls that began during the pause
-		case <-cs.busy:
-		default:
-		}
-		if cs.inFlight.Load() > 0 {
-			return true
-		}
+		cs.mu.Lock()
+		conn := cs.current.conn
+		cs.mu.Unlock()
+		cs.watchConnection(conn)
 	}
 }
 
@@ -88,110 +50,100 @@ func (cs *connections) beginCall() {
 	}
 }
 
-// callerWaits reports whether a call other than a renewal is in flight.
-func (cs *connections) callerWaits() bool { return cs.inFlight.Load() > cs.renewals.Load() }
-
-// probe is one health check of a connection.
-type probe struct {
-	conn     *connection
-	began    time.Time
-	received uint64 // the connection's count at that time
-}
-
-// isSilent reports whether nothing has arrived on the connection since the probe began.
-func (p probe) isSilent() bool { return p.conn.received.Load() == p.received }
-
-func (cs *connections) dropIfSilent(p probe) {
-	if p.isSilent() {
-		cs.drop(p.conn)
+// watchConnection returns when the connection, which may be nil, makes progress or has been left. It counts
+// ticks instead of time, so that a pause of this process does not count against the server.
+func (cs *connections) watchConnection(conn *connection) {
+	tick := cs.silenceTimeout() / 4
+	if conn == nil {
+		sleep(cs.ctx, tick/4)
+		return
+	}
+	received, connected := conn.received.Load(), conn.isConnected()
+	for quiet := tick; sleep(cs.ctx, tick); quiet += tick {
+		progressed := conn.received.Load() != received || conn.isConnected() != connected
+		if progressed || cs.inFlight.Load() == 0 || !cs.handleSilence(conn, received, quiet, tick) {
+			return
+		}
 	}
 }
 
-// silenceTimeout is how long a server may be silent. It leaves time to renew the shortest lease over
-// another connection. A slow server must not be mistaken for a silent one, so it is at least twice the
-// time of the last probe that succeeded, or that timed out after every other endpoint had.
-func (cs *connections) silenceTimeout() time.Duration {
-	forLeases := min(time.Duration(cs.shortestTTL.Load())/8, probeTimeout)
-	forSlowServers := min(2*time.Duration(cs.slowProbe.Load()), maxProbeTimeout)
-	return max(forLeases, forSlowServers, probeTimeout/4)
-}
-
-// responds probes a server, and reports whether it sends anything in time. An immediate error counts,
-// because the calls see it themselves.
-func (cs *connections) responds(p probe) bool {
-	left := cs.silenceTimeout()
-	if !cs.callerWaits() { // the response to a renewal will do, and spares a busy server the probe
-		left /= 2
-		// The second wait is computed after the first, by when a dial has had time to finish.
-		if cs.endsSilence(p, left) || cs.endsSilence(p, p.conn.extraSilence()) {
-			return true
-		}
+// handleSilence takes the step that is due after a time without a response. It returns false
+// once the connection is no longer the current one.
+func (cs *connections) handleSilence(conn *connection, received uint64, quiet, tick time.Duration) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	e, timeout := conn.endpoint, 4*tick
+	switch {
+	case cs.current.conn != conn:
+		return false
+	case conn.isConnected():
+		timeout = max(timeout, e.patience)
+	case cs.sawSilence: // much of the lease is used up, and the dial goes on anyway
+		timeout /= 2
 	}
-	done := make(chan struct{})
-	cs.group.Go(func() { // watchLiveness is in the group already
-		defer close(done)
-		cs.sendProbe(p)
-	})
-	return !awaitSilence(done, left) || !p.isSilent()
-}
-
-// endsSilence waits for d, and reports whether the server has sent anything or no call needs it any more.
-func (cs *connections) endsSilence(p probe, d time.Duration) bool {
-	awaitSilence(cs.ctx.Done(), d)
-	return !p.isSilent() || cs.inFlight.Load() == 0
-}
-
-// awaitSilence waits for d, and returns false if done is closed first. A timer that fires late shows that
-// this process is paused or short of CPU. A response may then be waiting here, so that time does not count.
-func awaitSilence(done <-chan struct{}, d time.Duration) bool {
-	const step, maxDelay = probeTimeout / 4, probeTimeout / 20
-	for d > 0 {
-		wait, began := min(d, step), time.Now()
-		select {
-		case <-done:
-			return false
-		case <-time.After(wait):
+	if quiet >= timeout/2 {
+		cs.probe(conn)
+	}
+	switch {
+	case quiet >= timeout:
+		cs.logLater(zap.DebugLevel, "liveness probe timed out", zap.String("endpoint", e.target))
+		cs.sawSilence = cs.sawSilence || conn.isConnected()
+		conn.markSilent(received)
+		conn.interrupt(&Error{Code: codes.Unavailable, Message: e.describeSilence(), rerouted: true})
+		cs.markFailed(e)
+		cs.chooseNext()
+		return false
+	case quiet+tick >= timeout: // whatever has silenced this connection may have silenced the standbys too
+		for _, standby := range cs.standbys() {
+			standby.conn.markSilent(standby.conn.received.Load())
+			cs.probe(standby.conn)
 		}
-		if time.Since(began) > wait+maxDelay {
-			continue
-		}
-		// Go runs timers ahead of goroutines that wait for the network. Yielding reveals how far those are behind.
-		runtime.Gosched()
-		if time.Since(began) > wait+maxDelay {
-			wait = max(wait/4, time.Millisecond)
-		}
-		d -= wait
 	}
 	return true
 }
 
-// sendProbe waits for the response beyond any silence timeout, to learn how slow the server is.
-func (cs *connections) sendProbe(p probe) {
-	ctx, cancel := context.WithTimeout(cs.ctx, maxProbeTimeout+probeTimeout)
-	defer cancel()
-	_, err := healthpb.NewHealthClient(p.conn).Check(ctx, &healthpb.HealthCheckRequest{})
+// probe sends a health check, unless one is pending. It waits beyond the silence timeout, to learn how slow the
+// server is, and closes a connection that stays silent. The caller must hold cs.mu.
+func (cs *connections) probe(conn *connection) {
+	if !conn.probedAt.IsZero() || cs.ctx.Err() != nil {
+		return
+	}
+	conn.probedAt = time.Now()
+	received := conn.received.Load()
+	cs.group.Go(func() {
+		ctx, cancel := context.WithTimeout(cs.ctx, maxPatience)
+		defer cancel()
+		_, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		e, took := conn.endpoint, time.Since(conn.probedAt)
+		conn.probedAt = time.Time{}
+		switch {
+		case e.conn != conn:
+		case err == nil || (took < maxPatience && conn.isConnected()): // a proxy may reject health checks
+			conn.received.Add(1)
+			e.patience, e.dials = min(patienceFactor*took, maxPatience), backoff{}
+		case conn.GetState() != connectivity.TransientFailure && conn.received.Load() == received:
+			cs.discard(e)
+		}
+	})
+}
+
+// mayRedialSilent reports whether to replace an endpoint's silent connection. After a restart, thousands of clients
+// may be queued for a handshake, and dialing again would slow down all of them. But once a server has gone silent,
+// a load balancer may have led the handshake to it too. The caller must hold cs.mu.
+func (cs *connections) mayRedialSilent(e *endpoint) bool {
+	timeout := max(cs.silenceTimeout(), e.patience)
+	var wait time.Duration
 	switch {
-	case err == nil:
-		cs.slowProbe.Store(int64(time.Since(p.began)))
-		cs.markAlive()
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		cs.dropIfSilent(p)
+	case !cs.sawSilence:
+		wait = max(timeout/2, time.Duration(cs.shortestTTL.Load())/4)
+	case e.conn.received.Load() == 0:
+		wait = timeout / 2
 	}
-}
-
-func (cs *connections) markAlive() {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	cs.lastAlive = time.Now()
-}
-
-// wasQueued reports whether an attempt that just failed with e spent its time queued for a
-// lock on a live server, as opposed to waiting for a server.
-func (cs *connections) wasQueued(began time.Time, e *Error) bool {
-	if e.Reason == reason.NotLeader { // a member may look for a leader for several seconds before it returns this
-		return time.Since(began) > 10*warnAfter
+	if time.Since(e.conn.probedAt) < wait {
+		return false
 	}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	return e.Code != codes.DeadlineExceeded && cs.lastAlive.After(began) && time.Since(cs.lastAlive) < warnAfter
+	e.patience = min(2*timeout, maxPatience) // it may only be slow
+	return true
 }

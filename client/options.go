@@ -124,9 +124,9 @@ type WaitOption time.Duration
 func (d WaitOption) acquire(o *acquireOptions)      { o.wait = (*time.Duration)(&d) }
 func (d WaitOption) leaseAcquire(o *acquireOptions) { o.wait = (*time.Duration)(&d) }
 
-// Wait limits the time spent in the queue: after d, the call returns ErrNotAcquired. If no
-// server responds, the call returns ErrUnavailable after d plus the call timeout (see
-// WithCallTimeout).
+// Wait limits the time spent in the queue: after d, the call returns ErrNotAcquired. The time to
+// find a server does not count. If none responds, the call returns ErrUnavailable after d plus the
+// call timeout (see WithCallTimeout).
 func Wait(d time.Duration) WaitOption { return WaitOption(d) }
 
 // ReplaceOption is accepted by the methods that wait for a lock with an implicit lease.

@@ -83,7 +83,6 @@ type batch struct {
 func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) {
 	var sessions []*session
 	var waits []*wait
-	skipRepeats := r.conns.repeatsAreUseless()
 	r.mu.Lock()
 	now := r.now()
 	warnings := r.handleAlarms(now)
@@ -117,10 +116,7 @@ func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) 
 		}
 		if nearlyDue(now, s.next, s.tried) {
 			s.tried, s.next = now, now+repeatAfter(s.ttl)
-			if !s.onlyRepeats || !skipRepeats {
-				s.onlyRepeats = true
-				sessions = append(sessions, s)
-			}
+			sessions = append(sessions, s)
 		}
 		wakeAt = min(wakeAt, s.next)
 	}
@@ -230,16 +226,12 @@ func (r *renewal) renew(b *batch) {
 	signal(r.wake)
 }
 
-// keepAlive makes one renewal attempt, and follows one redirect. sent is the time just before the first request.
+// keepAlive sends a renewal, without pausing for a retry. sent is the time just before the first request.
 func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts attemptOptions) (sent time.Duration, resp *pb.KeepAliveResponse, err error) {
 	sent = r.now()
 	target := cmp.Or(opts.cluster, r.conns.cluster.Load())
 	stay := func(err error) bool { return withReason(err, reason.OtherCluster) != nil }
-	r.conns.preferStandby()
-	answer, err := r.conns.tryOnce(ctx, keepAliveOperation(req), opts, stay)
-	if isRedirect(err) {
-		answer, err = r.conns.tryOnce(ctx, keepAliveOperation(req), opts, stay)
-	}
+	answer, err := r.conns.tryRound(ctx, keepAliveOperation(req), opts, stay)
 	if err != nil {
 		return sent, nil, err
 	}
@@ -252,14 +244,6 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 	return sent, resp, nil
 }
 
-// isRedirect reports whether a server has said that another one should get the request.
-func isRedirect(err error) bool {
-	if e := withReason(err, reason.NotLeader); e != nil {
-		return e.Leader != ""
-	}
-	return withReason(err, reason.Stopping) != nil
-}
-
 // applyRenewal applies a batch's response or error. It returns the sessions that have lost
 // more locks than the response lists, for checkHolds.
 func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveResponse, err error) (doubtful []*session) {
@@ -267,7 +251,6 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 	defer r.mu.Unlock()
 	now := r.now()
 	for i, s := range b.sessions {
-		s.onlyRepeats = false
 		switch {
 		case s.ended, sent < s.sent: // a later renewal has succeeded
 		case err != nil:

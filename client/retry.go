@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,12 +34,14 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 			return ErrClosed
 		}
 		var err error
-		if r.conn, r.endpoints, err = cs.pick(); err != nil {
+		if r.conn, err = cs.pick(); err != nil {
 			return err
 		}
+		r.received = r.conn.received.Load()
 		err = attempt(ctx, r.conn)
 		switch {
 		case err == nil:
+			cs.noteSuccess()
 			if cs.warned.Load() {
 				cs.warned.Store(false)
 			}
@@ -52,6 +55,7 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 		if failure.err == errRetryAttempt {
 			continue
 		}
+		r.endpoints = cs.endpointCount() // the attempt may have looked up more
 		if err := r.decide(failure); err != nil {
 			return err
 		}
@@ -83,7 +87,9 @@ func classify(err error) attemptFailure {
 	case isClusterChange(e): // the next attempt targets the new cluster, if the operation allows that
 		return attemptFailure{err: &Error{Code: codes.Unavailable, Message: e.Message}, sameServer: true}
 	case isTransport(e), e.Reason == reason.Superseded:
-		return attemptFailure{err: &Error{Code: codes.Unavailable, Message: e.Message, Leader: e.Leader, permanent: e.permanent, noListener: e.noListener}}
+		return attemptFailure{err: &Error{
+			Code: codes.Unavailable, Message: e.Message, Leader: e.Leader, permanent: e.permanent, noListener: e.noListener, rerouted: e.rerouted,
+		}}
 	}
 	levelMayRise := e.Reason == reason.LevelTooLow && !e.permanent
 	return attemptFailure{err: e, sameServer: levelMayRise || e.Reason == reason.ResourceExhausted}
@@ -102,6 +108,7 @@ type retries struct {
 	tries        int
 	attemptBegan time.Time
 	conn         *connection
+	received     uint64 // the connection's count before it
 	endpoints    int
 
 	last             endpointErrors
@@ -159,9 +166,9 @@ func (r *retries) noServer() bool {
 // wait prepares the next attempt, and waits until it is due. It returns the call's error if ctx is
 // done or the client is closed first.
 func (r *retries) wait(ctx context.Context, f attemptFailure) error {
-	r.cs.logger.Debug("retrying", zap.String("endpoint", r.conn.endpoint), zap.Error(f.err))
+	r.cs.logger.Debug("retrying", zap.String("endpoint", r.conn.endpoint.target), zap.Error(f.err))
 	if !f.sameServer {
-		r.cs.failOver(r.conn, f.err.Leader)
+		r.cs.failOver(r.conn, f.err)
 	}
 	r.warnIfUnreachable(f.err)
 	if r.failingSince.IsZero() || time.Since(r.attemptBegan) > warnAfter { // it was queued, or has paused enough
@@ -170,7 +177,7 @@ func (r *retries) wait(ctx context.Context, f attemptFailure) error {
 	delay := time.Millisecond
 	triedAllEndpoints := r.tries%r.endpoints == 0
 	if triedAllEndpoints || f.sameServer {
-		delay = pauseAfter(time.Since(r.failingSince))
+		delay = pauseAfter(time.Since(r.failingSince), time.Second)
 	}
 	select {
 	case <-time.After(delay):
@@ -187,10 +194,10 @@ func (r *retries) wait(ctx context.Context, f attemptFailure) error {
 
 // warnIfUnreachable warns once per outage.
 func (r *retries) warnIfUnreachable(e *Error) {
-	if r.unreachableSince.IsZero() && e.Message == noResponse {
+	if r.unreachableSince.IsZero() && strings.HasPrefix(e.Message, noResponse) {
 		r.unreachableSince = r.attemptBegan
 	}
-	if r.unreachableSince.IsZero() || r.cs.wasQueued(r.attemptBegan, e) {
+	if r.unreachableSince.IsZero() || r.wasQueued(e) {
 		r.unreachableSince = time.Now()
 	}
 	waitsForStart := r.cs.noServerTimeout == 0 && r.noServer()
@@ -202,6 +209,16 @@ func (r *retries) warnIfUnreachable(e *Error) {
 	}
 }
 
+// wasQueued reports whether the attempt that just failed with e spent its time queued for a
+// lock on a live server, as opposed to waiting for a server.
+func (r *retries) wasQueued(e *Error) bool {
+	if e.Reason == reason.NotLeader { // a member may look for a leader for several seconds before it returns this
+		return time.Since(r.attemptBegan) > 10*warnAfter
+	}
+	wasAlive := r.conn.received.Load() > r.received && !r.conn.isSilent()
+	return e.Code != codes.DeadlineExceeded && wasAlive && time.Since(r.attemptBegan) >= warnAfter/2
+}
+
 // warnAfter is how long a call looks for a server before it warns.
 const warnAfter = time.Second
 
@@ -209,11 +226,11 @@ const warnAfter = time.Second
 type endpointErrors []endpointError
 
 type endpointError struct {
-	endpoint string
+	endpoint *endpoint
 	err      *Error
 }
 
-func (r *endpointErrors) add(endpoint string, e *Error) {
+func (r *endpointErrors) add(endpoint *endpoint, e *Error) {
 	for i := range *r {
 		if (*r)[i].endpoint == endpoint {
 			(*r)[i].err = e
@@ -223,9 +240,25 @@ func (r *endpointErrors) add(endpoint string, e *Error) {
 	*r = append(*r, endpointError{endpoint, e})
 }
 
+// byTarget returns one error for each target. Of a name's addresses, it takes the one that got furthest,
+// because a server need not listen on all of them.
+func (r endpointErrors) byTarget() (list endpointErrors) {
+	for _, one := range r {
+		i := slices.IndexFunc(list, func(x endpointError) bool { return x.endpoint.target == one.endpoint.target })
+		switch {
+		case i < 0:
+			list = append(list, one)
+		case one.err.noListener:
+		case list[i].err.noListener, list[i].err.permanent:
+			list[i] = one
+		}
+	}
+	return list
+}
+
 // allPermanent reports whether every endpoint failed in a way that retries cannot fix.
 func (r endpointErrors) allPermanent() bool {
-	return !slices.ContainsFunc(r, func(one endpointError) bool { return !one.err.permanent })
+	return !slices.ContainsFunc(r.byTarget(), func(one endpointError) bool { return !one.err.permanent })
 }
 
 // noListeners reports whether no server is listening on any endpoint.

@@ -43,7 +43,7 @@ func TestCallWarnsOnlyWithoutServer(t *testing.T) {
 				if err := c.conns.open(nil); err != nil {
 					t.Fatal(err)
 				}
-				err := c.conns.retry(t.Context(), 0, func(context.Context, *connection) error {
+				err := c.conns.retry(t.Context(), 0, func(_ context.Context, conn *connection) error {
 					if len(test.attempts) == 0 {
 						return nil
 					}
@@ -51,9 +51,12 @@ func TestCallWarnsOnlyWithoutServer(t *testing.T) {
 					test.attempts = test.attempts[1:]
 					time.Sleep(a.alive)
 					if a.alive > 0 {
-						c.conns.markAlive()
+						conn.received.Add(1)
 					}
 					time.Sleep(a.lasts - a.alive)
+					if a.lasts-a.alive >= maxSilence {
+						conn.markSilent(conn.received.Load())
+					}
 					return a.err
 				})
 				synctest.Wait()
@@ -73,13 +76,13 @@ func TestDroppedConnectionIsForgotten(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	conn, _, err := c.conns.pick()
+	conn, err := c.conns.pick()
 	if err != nil {
 		t.Fatal(err)
 	}
 	conn.noStream.Store(true)
-	c.conns.drop(conn)
-	if next, _, err := c.conns.pick(); err != nil || next == conn || next.noStream.Load() {
+	conn.retire()
+	if next, err := c.conns.pick(); err != nil || next == conn || next.noStream.Load() {
 		t.Errorf("it remembers a closed connection; %v", err)
 	}
 }

@@ -38,7 +38,7 @@ func isUnsent(err error) bool {
 }
 
 // errRetryAttempt ends an attempt so that a new attempt can receive the response.
-var errRetryAttempt = &Error{Code: codes.Unavailable, Message: "superseded by another attempt"}
+var errRetryAttempt = &Error{Code: codes.Unavailable, Message: "superseded by another attempt", rerouted: true}
 
 // send makes one attempt of an operation, on the stream if possible. Its error is a status
 // or the reason that it stopped waiting, wrapped in unsentError if the server cannot have
@@ -69,7 +69,6 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	answer, err := s.do(ctx, op, opts)
 	switch code := status.Code(err); {
 	case err == nil:
-		c.noteServed()
 		return answer, nil
 	case code == codes.Unimplemented:
 		c.noStream.Store(true)
@@ -103,7 +102,6 @@ func (c *connection) sendUnary(ctx context.Context, op *pb.Operation, opts attem
 	var server peer.Peer
 	answer, err := c.callMethod(ctx, op, grpc.Peer(&server))
 	if err == nil {
-		c.noteServed()
 		return answer, nil
 	}
 	if cause := context.Cause(ctx); cause == errRetryAttempt || cause == ErrClosed {

@@ -80,8 +80,6 @@ type session struct {
 	gone      bool // the server has confirmed that the lease has ended
 	lastErr   error
 	doubt     chan struct{} // not nil while the session is in doubt; closed to wake WaitHeld
-	// onlyRepeats means that a renewal is in flight, and that the next one would ask for nothing new.
-	onlyRepeats bool
 
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
@@ -145,7 +143,7 @@ func (r *renewal) wakeBy(t time.Duration) {
 
 // renewBy makes run renew a session no later than t. The caller must hold r.mu.
 func (r *renewal) renewBy(s *session, t time.Duration) {
-	s.next, s.onlyRepeats = min(s.next, t), false
+	s.next = min(s.next, t)
 	r.wakeBy(t)
 }
 
@@ -177,7 +175,7 @@ func (r *renewal) add(parent context.Context, s *session, first report, w *wait)
 		r.passive[s] = struct{}{}
 	} else {
 		r.sessions[s.id] = s
-		if int64(s.ttl) < r.conns.shortestTTL.Load() {
+		if shortest := r.conns.shortestTTL.Load(); shortest == 0 || int64(s.ttl) < shortest {
 			r.conns.shortestTTL.Store(int64(s.ttl))
 		}
 	}

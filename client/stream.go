@@ -17,7 +17,6 @@ import (
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/connerr"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
-	"github.com/distlock/distlock/proto/reason"
 	"github.com/distlock/distlock/proto/wire"
 )
 
@@ -145,7 +144,7 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 		if err := rpc.RecvMsg(msg); err != nil {
 			return err
 		}
-		s.conn.noteReceived()
+		s.conn.received.Add(1)
 		if clusterID = cmp.Or(msg.GetClusterId(), clusterID); clusterID != "" && isAuthoritative(msg) {
 			cs.observeCluster(s.cluster, clusterID)
 			clusterID = ""
@@ -180,12 +179,10 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 // end closes the stream and fails all pending operations.
 func (s *stream) end(err error) {
 	s.conn.stream.CompareAndSwap(s, nil)
-	if toError(err).Reason == reason.Stopping {
-		s.conn.stoppedOn.Store(s.conn.level.connects.Load())
-	}
 	switch code := status.Code(err); {
 	case s.conn.pool.ctx.Err() != nil:
 		err = ErrClosed
+	case toError(err).rerouted:
 	case err == io.EOF, code == codes.Canceled, code == codes.Internal, code == codes.Unknown:
 		// Whatever broke the stream, its operations can be retried.
 		err = status.Error(codes.Unavailable, "the stream ended: "+connerr.Parse(status.Convert(err)).Advised())

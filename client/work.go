@@ -57,18 +57,18 @@ func (l *Lock) endWork() {
 	defer cancel()
 	for { // connections.retry may refuse calls by now
 		op := abandonOperation(&pb.AbandonRequest{RequestId: s.request})
-		_, err := c.conns.tryOnce(ctx, op, attemptOptions{timeout: c.conns.attemptTimeout()}, isFinal)
+		_, err := c.conns.tryRound(ctx, op, attemptOptions{timeout: c.conns.attemptTimeout()}, isFinal)
 		if err == nil || isFinal(err) || !sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}
 }
 
-// refuseCalls makes pending and later calls fail with ErrClosed. Renewals continue on new connections.
+// refuseCalls makes pending and later calls fail with ErrClosed. Renewals continue.
 func (cs *connections) refuseCalls() {
 	cs.refusing.Store(true)
 	list, _ := cs.all()
 	for _, conn := range list {
-		cs.drop(conn)
+		conn.interrupt(errRetryAttempt)
 	}
 }

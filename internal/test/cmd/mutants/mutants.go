@@ -257,7 +257,7 @@ var mutants = []mutant{
 		"\tif s.doubt != nil && now < s.deadline() {",
 		"\tif s.doubt != nil && now >= s.deadline() {\n\t\ts.sent = now\n\t}\n\tif s.doubt != nil {", "conformance"},
 	{"a retry restarts the wait timeout",
-		"left = max(left-(a.c.now()-a.began), time.Millisecond)",
+		"left = max(left-(elapsed-a.searched), time.Millisecond)",
 		"left = max(left, time.Millisecond)", "client"},
 	{"a late grant without a request ID is not released",
 		"\t\t\tcase ok && a.GetAcquire().GetHold().GetRequestId() == 0 &&",

@@ -53,6 +53,7 @@ var allowedImports = map[string][]string{
 	"transport":                 {"proto/reason", "transport/limits", "internal/auth", "internal/history", "internal/bound", "proto/wire", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
 	"internal/gateway":          {"proto/reason", "internal/duration", "internal/escape", "proto/wire", "proto/distlock/v1"},
 	"internal/history":          {"lease/machine", "fence"},
+	"internal/clientnet":        {},
 	"internal/connerr":          {},
 	"internal/console":          {},
 	"internal/duration":         {},
@@ -68,7 +69,7 @@ var allowedImports = map[string][]string{
 		"transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1",
 	},
 	"client": {
-		"internal/connerr", "internal/duration", "internal/enclosing", "internal/featurelevel", "internal/tlsfiles", "internal/userfile",
+		"internal/clientnet", "internal/connerr", "internal/duration", "internal/enclosing", "internal/featurelevel", "internal/tlsfiles", "internal/userfile",
 		"fence", "proto/distlock/v1", "proto/reason", "proto/wire",
 	},
 	"client/clienttest": {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},

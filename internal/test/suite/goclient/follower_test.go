@@ -316,6 +316,72 @@ func TestFailoverBehindLoadBalancer(t *testing.T) {
 	}
 }
 
+// TestMembersThatRedirectToEachOther covers a leader that advertises a name which leads to any member.
+func TestMembersThatRedirectToEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		var dials atomic.Int64
+		toFollowers := func(ctx context.Context, _ string) (net.Conn, error) {
+			return memnet.Dial(ctx, h.members[1+dials.Add(1)%2].address)
+		}
+		c := h.client(toFollowers, h.members[0].advertised, h.members[0].advertised)
+		if _, err := c.Admin().Status(t.Context()); err != nil { // connects to both
+			t.Fatal(err)
+		}
+		if _, err := c.TryAcquire(t.Context(), "a"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestWaiterMovesToLeader checks that a waiter ends up on the leader's stream, which pushes losses at once.
+func TestWaiterMovesToLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		holder := h.client(memnet.Dial, h.members[0].address)
+		held := acquire(t, holder.Client, "a")
+		c := h.client(h.whenAdvertised(func(ctx context.Context, m *hiddenMember) (net.Conn, error) {
+			time.Sleep(300 * time.Millisecond)
+			return memnet.Dial(ctx, m.address)
+		}), h.members[1].address)
+		time.AfterFunc(time.Second, func() { held.Release(t.Context()) })
+		lock := acquire(t, c.Client, "a")
+		if err := holder.Admin().ForceRelease(t.Context(), "a", lock.Token(), "test"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Millisecond)
+		if lock.Err() == nil {
+			t.Error("the holder was not notified of the break")
+		}
+	})
+}
+
+// TestSearchesAndRebalancingAreSpacedOut makes many calls through a follower whose leader refuses the client, and then is gone.
+func TestSearchesAndRebalancingAreSpacedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := startHidden(t)
+		var dials atomic.Int64
+		refuse := h.whenAdvertised(func(context.Context, *hiddenMember) (net.Conn, error) { return nil, syscall.ECONNREFUSED })
+		c := h.client(func(ctx context.Context, address string) (net.Conn, error) {
+			dials.Add(1)
+			return refuse(ctx, address)
+		}, h.members[1].address)
+		for _, phase := range []string{"searches", "rebalancing"} {
+			var calls sync.WaitGroup
+			for i := range 300 {
+				calls.Go(func() { c.TryAcquire(t.Context(), fmt.Sprint(phase, i)) })
+				time.Sleep(10 * time.Millisecond)
+			}
+			calls.Wait()
+			if n := dials.Swap(0); n > 50 {
+				t.Errorf("%s: %d dials for 300 calls, want at most 50", phase, n)
+			}
+			h.members[0].isolated.Store(true)
+			h.members[2].isolated.Store(true)
+		}
+	})
+}
+
 // TestBackupThroughFollower also checks that the backup is audited once, by the leader.
 func TestBackupThroughFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
@@ -27,11 +28,7 @@ func TestUnaryCallsLeaveSilentServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		l, err := c.Acquire(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.Release(t.Context())
+		elapsed.AtMost(t, 1300*time.Millisecond, "Acquire", func() { acquire(t, c, "a") })
 	})
 }
 

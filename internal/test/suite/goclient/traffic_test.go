@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -99,21 +100,146 @@ func TestDialsDuringOutageAreBounded(t *testing.T) {
 	})
 }
 
-// TestSlowConnectionIsKept delays the responses to renewals beyond the probe's timeout.
-func TestSlowConnectionIsKept(t *testing.T) {
+// slowEndpoints returns endpoints that all lead to one server, through a faulty network.
+func slowEndpoints(t *testing.T, n int) (endpoints []string, slow func(time.Duration)) {
+	server := clienttest.StartInBubble(t).Endpoint
+	var networks []*nettest.Faulty
+	for range n {
+		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, server)
+		endpoints, networks = append(endpoints, network.Address(server)), append(networks, network)
+	}
+	slow = func(each time.Duration) {
+		for _, network := range networks {
+			network.Slow(each)
+		}
+	}
+	t.Cleanup(func() {
+		slow(0)
+		time.Sleep(2 * time.Second)
+	})
+	return endpoints, slow
+}
+
+func (d *dialCounter) total() (n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, dials := range d.dials {
+		n += dials
+	}
+	return n
+}
+
+// TestClientAdaptsToSlowServers delays every response beyond the silence timeout.
+func TestClientAdaptsToSlowServers(t *testing.T) {
+	for _, row := range []struct{ endpoints, maxDials int }{{1, 3}, {2, 6}} {
+		synctest.Test(t, func(t *testing.T) {
+			endpoints, slow := slowEndpoints(t, row.endpoints)
+			c, dials := countDials(t, endpoints...)
+			lock := acquire(t, c, "a")
+			slow(800 * time.Millisecond) // in each direction
+			time.Sleep(2 * time.Minute)
+			if n := dials.total(); n > row.maxDials || lock.Err() != nil {
+				t.Errorf("%d dials to %d slow endpoints, want at most %d; the lock: %v", n, row.endpoints, row.maxDials, lock.Err())
+			}
+			slow(0)
+		})
+	}
+}
+
+// TestPatienceEndsForWaiter checks a client without renewals, whose connection is forgotten again and again.
+func TestPatienceEndsForWaiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clienttest.StartInBubble(t)
+		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, s.Endpoint)
+		acquire(t, s.Client(t), "a")
+		c, dials := countDials(t, network.Address(s.Endpoint))
+		go c.Acquire(t.Context(), "a", client.TTL(time.Hour))
+		for round := range 4 {
+			time.Sleep(5 * time.Second)
+			network.Swallow()
+			time.Sleep(1500 * time.Millisecond)
+			if n := dials.total(); n != round+2 {
+				t.Fatalf("%d dials after %d forgotten connections, want %d", n, round+1, round+2)
+			}
+		}
+	})
+}
+
+// TestRedialGetsTimeForItsHandshake replaces a forgotten connection over a path whose handshake takes most of the silence timeout.
+func TestRedialGetsTimeForItsHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := clienttest.StartInBubble(t).Endpoint
 		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, server)
-		slow := network.Address(server)
-		c, dials := countDials(t, slow, memnet.Address())
+		c, dials := countDials(t, network.Address(server))
 		lock := acquire(t, c, "a")
-		network.Slow(800 * time.Millisecond) // in each direction
-		time.Sleep(time.Minute)
-		if n := dials.of(slow); n != 1 || lock.Err() != nil {
-			t.Errorf("%d dials to a slow server, want 1; the lock: %v", n, lock.Err())
+		network.Swallow()
+		time.Sleep(10500 * time.Millisecond)
+		network.Hold(nettest.FromServer)
+		time.Sleep(1400 * time.Millisecond) // the second dial is after 11 s
+		network.Mend()
+		time.Sleep(time.Second)
+		if n := dials.total(); n != 2 || lock.Remaining() < 20*time.Second {
+			t.Errorf("%d dials, and the lock has %v left; want 2, and a renewal", n, lock.Remaining())
 		}
-		network.Slow(0)
-		time.Sleep(2 * time.Second)
+	})
+}
+
+// TestWaiterStaysWithLiveServer also covers a proxy that rejects health checks.
+func TestWaiterStaysWithLiveServer(t *testing.T) {
+	for _, rejects := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := clienttest.StartInBubble(t)
+			acquire(t, s.Client(t), "a")
+			var attempts atomic.Uint32
+			proxy := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+				if rejects && strings.Contains(method, "Health") {
+					method = "/no.Such/Method"
+				}
+				return invoke(ctx, method, req, reply, cc, opts...)
+			}
+			c := s.Client(t, client.WithDialOptions(grpc.WithChainUnaryInterceptor(proxy)), (&tap{out: func(op *pb.Operation) *pb.Answer {
+				attempts.Store(max(attempts.Load(), op.GetAcquire().GetAttempt()))
+				return nil
+			}}).option())
+			go c.Acquire(t.Context(), "a")
+			time.Sleep(5 * time.Second)
+			if n := attempts.Load(); n != 1 {
+				t.Errorf("%d attempts, want 1; health checks rejected: %t", n, rejects)
+			}
+		})
+	}
+}
+
+func TestStandbysAreDialedSparingly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		endpoints, slow := slowEndpoints(t, 1)
+		c, dials := countDials(t, endpoints[0], memnet.Address(), memnet.Address())
+		acquire(t, c, "a", client.TTL(3*time.Second))
+		time.Sleep(1500 * time.Millisecond)
+		slow(50 * time.Millisecond)
+		time.Sleep(10 * time.Second)
+		if n := dials.total(); n != 2 {
+			t.Errorf("%d dials, want none for a standby since the renewals became slow", n)
+		}
+		slow(0)
+		time.Sleep(5 * time.Minute)
+		if n := dials.total(); n < 30 || n > 45 {
+			t.Errorf("%d dials to two dead members in 5 minutes, want one to each in 15 s", n)
+		}
+	})
+}
+
+func TestHolderKeepsTwoStandbys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		endpoints, _ := slowEndpoints(t, 5)
+		for listed, want := range map[int]int{2: 1, 5: 3} {
+			c, dials := countDials(t, endpoints[:listed]...)
+			acquire(t, c, fmt.Sprint(listed), client.TTL(3*time.Second))
+			time.Sleep(10 * time.Second)
+			if n := dials.total(); n != want {
+				t.Errorf("%d connections with %d endpoints, want %d", n, listed, want)
+			}
+		}
 	})
 }
 
@@ -174,11 +300,11 @@ func TestSlowHandshakeGetsNoMoreTraffic(t *testing.T) {
 		before := dials.operations.Load()
 		network.Mend()
 		time.Sleep(100 * time.Millisecond)
-		if n, sent := dials.of(network.Address(server)), dials.operations.Load()-before; n != 2 || sent != 1 {
-			t.Errorf("%d dials in all and %d operations after the handshake, want 2 and 1", n, sent)
+		if n, sent := dials.of(network.Address(server)), dials.operations.Load()-before; n != 2 || sent > 4 {
+			t.Errorf("%d dials in all and %d operations after the handshake, want 2 and at most 4", n, sent)
 		}
 		if left := lock.Remaining(); left < 8*time.Second {
-			t.Errorf("the lock has %v left, want it renewed by the first attempt", left)
+			t.Errorf("the lock has %v left, want it renewed as soon as the handshake ends", left)
 		}
 	})
 }
