@@ -125,7 +125,7 @@ func (w *world) checkLoss(l loss, name string, cause error) {
 	t := w.timeline
 	w.mu.Unlock()
 	w.notef("%s lost %s (TTL %v, renewed at %.3f): %v", l.client, name, l.ttl, l.renewed.Seconds(), cause)
-	if isPromised(t, l) && !isKnownClientBug(t, l) {
+	if isPromised(t, l) {
 		w.failf("NEEDLESS LOSS: %s lost %s with a TTL of %v", l.client, name, l.ttl)
 	}
 }

@@ -51,14 +51,17 @@ func TestOverlappingFaults(t *testing.T) {
 	}
 }
 
+// ignoreStoppedRaft must be deferred around a bubble. Raft never answers some requests once it has stopped, and
+// only the exit of a process ends the goroutines that wait for them.
+func ignoreStoppedRaft() {
+	if p := recover(); p != nil && !strings.Contains(fmt.Sprint(p), "main bubble goroutine has exited") {
+		panic(p)
+	}
+}
+
 // play runs one seed, and returns the report of its failure or "".
 func play(t *testing.T, seed uint64) (report string) {
-	defer func() {
-		// Raft never answers some requests once it has stopped. Only the exit of a process ends those goroutines.
-		if p := recover(); p != nil && !strings.Contains(fmt.Sprint(p), "main bubble goroutine has exited") {
-			panic(p)
-		}
-	}()
+	defer ignoreStoppedRaft()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		defer w.close()

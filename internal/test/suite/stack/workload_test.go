@@ -1,12 +1,14 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/clientnet"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 )
 
@@ -35,6 +38,7 @@ type user struct {
 	*client.Client
 	host string
 	id   int
+	*traffic
 }
 
 // connect returns a client that knows all members, in random order after the first.
@@ -45,17 +49,44 @@ func (w *world) connect(host string, first *member) user {
 			endpoints = append(endpoints, m.client.String())
 		}
 	}
-	sockets := w.network.Start(host)
-	dialer := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		return sockets.DialContext(ctx, "tcp", address)
-	})
-	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(dialer),
+	return w.connectTo(host, endpoints...)
+}
+
+// traffic counts a client's dials, and its renewals that a follower forwards.
+type traffic struct{ dials, forwarded atomic.Int64 }
+
+func (t *traffic) intercept(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if strings.HasSuffix(method, "/KeepAlive") {
+		t.forwarded.Add(1)
+	}
+	return invoke(ctx, method, req, reply, cc, opts...)
+}
+
+// clusterName is an endpoint whose addresses are those of all members, always in the same order.
+const clusterName = "locks.test:1"
+
+func (w *world) connectTo(host string, endpoints ...string) user {
+	sockets, counts := w.network.Start(host), new(traffic)
+	var ips []net.IPAddr
+	behindName := make(map[string]string)
+	for i, m := range w.members {
+		ips = append(ips, net.IPAddr{IP: net.IPv4(192, 0, 2, byte(i+1))})
+		behindName[ips[i].String()+":1"] = m.client.String()
+	}
+	network := clientnet.Network{
+		Lookup: func(context.Context, string) ([]net.IPAddr, error) { return ips, nil },
+		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+			counts.dials.Add(1)
+			return sockets.DialContext(ctx, network, cmp.Or(behindName[address], address))
+		},
+	}
+	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
 		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}))
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.clients = append(w.clients, c)
-	return user{c, host, len(w.clients)}
+	return user{c, host, len(w.clients), counts}
 }
 
 func (w *world) startWorkload() {
@@ -63,6 +94,9 @@ func (w *world) startWorkload() {
 	voters := w.current().voters
 	newUser := func(host string) user {
 		w.clientHosts = append(w.clientHosts, host)
+		if w.rand.IntN(4) == 0 {
+			return w.connectTo(host, clusterName)
+		}
 		return w.connect(host, w.member(pick(w.rand, voters...)))
 	}
 	spawn := func(task func(r *rand.Rand)) {

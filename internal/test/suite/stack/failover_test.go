@@ -1,0 +1,211 @@
+package stack
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock/client"
+)
+
+// These tests each need one of the rules in client/DESIGN.md, and a cluster with faulty links.
+
+func playScript(t *testing.T, members int, script func(w *world, leader string, followers []string)) {
+	t.Helper()
+	defer ignoreStoppedRaft()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		defer w.close()
+		w.startCluster(members)
+		script(w, w.current().leader, w.followers())
+		if w.failed() {
+			t.Error(w.report())
+		}
+	})
+}
+
+// connectInOrder returns a client that knows only the given members.
+func (w *world) connectInOrder(members ...string) user {
+	var endpoints []string
+	for _, name := range members {
+		endpoints = append(endpoints, w.member(name).client.String())
+	}
+	return w.connectTo("client", endpoints...)
+}
+
+// wantRenewalsOnTime holds a lock with a TTL of 6 s, and fails if a renewal is late once the client has its standbys.
+func (w *world) wantRenewalsOnTime(u user, faults func()) {
+	const ttl = 6 * time.Second
+	g := &gaps{longest: make(map[time.Duration]time.Duration)}
+	w.tasks.Go(func() { w.holdFrom(0, u, ttl, g) })
+	w.advance(4500 * time.Millisecond)
+	faults()
+	w.advance(ttl)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if late := g.longest[ttl] - ttl/3; late > 50*time.Millisecond {
+		w.failf("a renewal was %v late", late)
+	}
+}
+
+func TestClosedConnectionIsNotRedialedForRenewal(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		w.wantRenewalsOnTime(w.connectInOrder(leader, followers[0], followers[1]), func() {
+			w.fail(killed, leader)
+			w.advance(tick)
+			w.fail(powerCut, leader) // a dial would hang
+		})
+	})
+}
+
+func TestFirstRoundOfRenewalHasNoPause(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		w.wantRenewalsOnTime(w.connectInOrder(leader, followers[0]), func() { w.fail(killed, leader) }) // two endpoints get no standby
+	})
+}
+
+func TestEndpointIsRetriedWhileOthersHaveNoLeader(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		w.begin(fault{kind: killed, host: followers[0], until: w.now() + 4*time.Second})
+		w.begin(fault{kind: partition, until: hangs, cuts: []link{{leader, followers[0]}, {leader, followers[1]}}})
+		w.advance(2 * time.Second)
+		u, acquired := w.connectInOrder(leader, followers[0]), make(chan error, 1)
+		w.tasks.Go(func() {
+			_, err := u.TryAcquire(w.ctx, "a")
+			acquired <- err
+		})
+		w.advance(11 * time.Second)
+		if err := <-acquired; err != nil {
+			w.failf("TryAcquire after the member's return: %v", err)
+		}
+	})
+}
+
+// TestEachFailoverGetsItsOwnRound checks that a success makes the client forget which endpoints have failed.
+func TestEachFailoverGetsItsOwnRound(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(leader, followers[0], followers[1])
+		w.wantRenewalsOnTime(u, func() {
+			for _, next := range []string{followers[0], leader, followers[0]} {
+				w.transferAndWait(next)
+				w.advance(2 * time.Second)
+			}
+		})
+		if n := u.forwarded.Load(); n != 0 {
+			w.failf("%d renewals were forwarded, although the leader was a standby", n)
+		}
+	})
+}
+
+func (w *world) transferAndWait(to string) {
+	if _, err := w.member(w.current().leader).replica().TransferLeadership(to); err != nil {
+		w.t.Error(err)
+	}
+	w.advance(tick)
+}
+
+// TestRenewalIsForwardedBeforeLeaderIsDialed checks that a holder spares a new leader its handshake until a renewal was quick.
+func TestRenewalIsForwardedBeforeLeaderIsDialed(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(leader)
+		w.wantRenewalsOnTime(u, func() {
+			w.begin(fault{kind: clientCut, until: w.now() + 2*time.Second, cuts: []link{{u.host, followers[0]}}}) // a wait for the dial would show
+			w.transferAndWait(followers[0])
+		})
+		if forwarded, dials := u.forwarded.Load(), u.dials.Load(); forwarded != 1 || dials != 2 {
+			w.failf("%d forwarded renewals and %d dials, want 1 and 2", forwarded, dials)
+		}
+	})
+}
+
+func TestRedirectDialsOnlyTheLeader(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(followers[0], followers[1], leader)
+		if _, err := u.TryAcquire(w.ctx, "a"); err != nil || u.dials.Load() != 2 {
+			w.failf("TryAcquire = %v after %d dials, want success after 2", err, u.dials.Load())
+		}
+	})
+}
+
+// TestElectionGapIsBridged makes a renewal due just before the members elect the next leader.
+func TestElectionGapIsBridged(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(leader, followers[0], followers[1])
+		lock, err := u.Acquire(w.ctx, "a", client.TTL(30*time.Second))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.begin(fault{kind: unevenDisks, until: hangs, syncs: map[string]time.Duration{followers[0]: 20 * time.Millisecond, followers[1]: 20 * time.Millisecond}})
+		w.advance(28*time.Second - 120*time.Millisecond) // the client renews after 10, 19 and 28 s
+		w.fail(killed, leader)
+		w.advance(400 * time.Millisecond)
+		if left := lock.Remaining(); left < 24*time.Second {
+			w.failf("the lock has %v left, want it renewed right after the election", left)
+		}
+	})
+}
+
+func TestMembersWithoutLeaderAreNotRedialed(t *testing.T) {
+	playScript(t, 5, func(w *world, leader string, followers []string) {
+		w.fail(killed, leader, followers[2], followers[3])
+		w.advance(time.Second)
+		u := w.connectInOrder(followers[0], followers[1])
+		if _, err := u.TryAcquire(w.ctx, "a"); err == nil || u.dials.Load() != 2 {
+			w.failf("TryAcquire = %v after %d dials, want an error after 2", err, u.dials.Load())
+		}
+	})
+}
+
+func TestForgottenStandbysAreReplaced(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(leader, followers[0], followers[1])
+		g := &gaps{longest: make(map[time.Duration]time.Duration)}
+		const ttl = 6 * time.Second
+		w.tasks.Go(func() { w.holdFrom(0, u, ttl, g) })
+		w.advance(5 * time.Second)
+		w.fail(forgotten, u.host)
+		w.advance(20 * time.Second)
+		if dials := u.dials.Load(); dials != 6 {
+			w.failf("%d dials, want two to each member", dials)
+		}
+	})
+}
+
+func TestSearchForServerDoesNotShortenWait(t *testing.T) {
+	const wait = 800 * time.Millisecond
+	for _, name := range []string{"silent first server", "forgotten connection", "election"} {
+		t.Run(name, func(t *testing.T) {
+			playScript(t, 3, func(w *world, leader string, followers []string) {
+				holder, u := w.connect("holder", w.member(leader)), w.connectInOrder(followers[0], leader, followers[1])
+				held, err := holder.Acquire(w.ctx, "a")
+				if err != nil {
+					t.Fatal(err)
+				}
+				switch name {
+				case "silent first server":
+					w.fail(paused, followers[0])
+				case "forgotten connection":
+					u.TryAcquire(w.ctx, "other")
+					w.fail(forgotten, u.host)
+				case "election":
+					w.begin(fault{kind: unevenDisks, until: hangs, syncs: map[string]time.Duration{followers[0]: wait / 3, followers[1]: wait / 3}})
+					w.fail(killed, leader)
+					w.advance(2 * tick)
+				}
+				ctx, cancel := context.WithCancel(w.ctx)
+				defer cancel()
+				w.tasks.Go(func() { // releases the lock once the waiter has been queued for half of its wait
+					for sleep(ctx, tick) {
+						if info, _ := holder.Get(ctx, "a"); len(info.Waiters) > 0 && sleep(ctx, wait/2) {
+							held.Release(ctx)
+						}
+					}
+				})
+				if _, err := u.Acquire(ctx, "a", client.Wait(wait)); err != nil {
+					w.failf("Acquire = %v, want the lock", err)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,146 @@
+package stack
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/client"
+)
+
+// incident is a row of the survival table in docs/cluster.md. Its faults begin together.
+type incident struct {
+	name             string
+	members          int
+	leader, follower kind // "" for none
+	forgets          bool // the clients' connections
+	oneName          bool // the clients know all members by one name
+	runSurvives3s    bool // otherwise distlock run needs a TTL of 5 s
+}
+
+var incidents = []incident{
+	{name: "leader killed", members: 3, leader: killed, runSurvives3s: true},
+	{name: "leader frozen", members: 3, leader: paused},
+	{name: "leader cut off from the members", members: 3, leader: partition},
+	{name: "follower frozen, leader killed", members: 5, follower: paused, leader: killed, runSurvives3s: true},
+	{name: "follower and leader frozen", members: 5, follower: paused, leader: paused},
+	{name: "connections forgotten", members: 3, forgets: true, runSurvives3s: true},
+	{name: "follower frozen, connections forgotten", members: 3, follower: paused, forgets: true, runSurvives3s: true},
+	{name: "rolling restart", members: 3, leader: stopped, runSurvives3s: true},
+	{name: "one name, leader loses power", members: 3, leader: powerCut, oneName: true},
+}
+
+// fail begins a fault that does not end.
+func (w *world) fail(k kind, hosts ...string) {
+	for _, host := range hosts {
+		w.begin(fault{kind: k, host: host, until: hangs})
+	}
+}
+
+func (w *world) strike(row incident) {
+	leader, followers := w.current().leader, w.followers()
+	if row.follower != "" {
+		w.fail(row.follower, followers[0])
+	}
+	if row.forgets {
+		w.fail(forgotten, w.clientHosts...)
+	}
+	switch row.leader {
+	case "":
+	case partition:
+		for _, follower := range followers {
+			w.begin(fault{kind: partition, until: hangs, cuts: []link{{leader, follower}, {follower, leader}}})
+		}
+	case stopped:
+		for _, member := range append([]string{leader}, followers...) {
+			w.begin(fault{kind: stopped, host: member, until: w.now() + time.Second})
+			w.advance(3 * time.Second)
+		}
+	default:
+		w.fail(row.leader, leader)
+	}
+}
+
+var survivalTTLs = []time.Duration{3 * time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second}
+
+// gaps records, by TTL, the longest time from the sending of an acknowledged renewal to the next acknowledgment.
+type gaps struct {
+	mu      sync.Mutex
+	longest map[time.Duration]time.Duration
+}
+
+func (g *gaps) record(ttl, gap time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.longest[ttl] = max(g.longest[ttl], gap)
+}
+
+// holdFrom acquires a lock at the given time, and records its gaps until the workload ends.
+func (w *world) holdFrom(start time.Duration, u user, ttl time.Duration, g *gaps) {
+	sleep(w.ctx, start-w.now())
+	sent := w.now()
+	lock, err := u.Acquire(w.ctx, u.host, client.TTL(ttl), client.OnRenew(func(deadline time.Time) {
+		g.record(ttl, w.now()-sent)
+		sent = deadline.Sub(w.began) - ttl*5/6
+	}))
+	if err == nil {
+		select {
+		case <-lock.Done():
+		case <-w.ctx.Done():
+			return
+		}
+	}
+	g.record(ttl, hangs)
+}
+
+// TestSurvival strikes holders at several points of their renewal interval, from just before a renewal. Half of
+// them are new, and so have no standby connections. With -v, it prints the longest gaps.
+func TestSurvival(t *testing.T) {
+	const strikeAt, phases = 35 * time.Second, 3
+	for _, row := range incidents {
+		t.Run(row.name, func(t *testing.T) {
+			g := &gaps{longest: make(map[time.Duration]time.Duration)}
+			playScript(t, row.members, func(w *world, _ string, _ []string) {
+				for _, ttl := range survivalTTLs {
+					for i := range time.Duration(2 * phases) {
+						interval := ttl / 3
+						age := interval - interval*(i%phases)/phases + 2*interval*(i/phases) - 5*time.Millisecond
+						u := w.newHolder(fmt.Sprint("holder-", ttl, "-", int(i)), row.oneName)
+						w.tasks.Go(func() { w.holdFrom(strikeAt-age, u, ttl, g) })
+					}
+				}
+				w.advance(strikeAt - w.now())
+				w.strike(row)
+				w.advance(26 * time.Second)
+			})
+			for _, ttl := range survivalTTLs {
+				gap := g.longest[ttl]
+				t.Logf("TTL %v: renewed %v late", ttl, (gap - ttl/3).Round(10*time.Millisecond))
+				runMustSurvive := row.runSurvives3s || ttl > 3*time.Second
+				if gap >= ttl*5/6 {
+					t.Errorf("Acquire lost a lock with a TTL of %v", ttl)
+				} else if gap >= ttl*7/12 && runMustSurvive {
+					t.Errorf("distlock run would stop a command with a TTL of %v, after a gap of %v", ttl, gap)
+				}
+			}
+		})
+	}
+}
+
+func (w *world) newHolder(host string, oneName bool) user {
+	w.clientHosts = append(w.clientHosts, host)
+	if oneName {
+		return w.connectTo(host, clusterName)
+	}
+	return w.connect(host, pick(w.rand, w.members...))
+}
+
+func (w *world) followers() (names []string) {
+	for _, m := range w.members {
+		if m.name != w.current().leader {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
