@@ -74,7 +74,7 @@ type round struct {
 }
 
 func playRound(t *testing.T, r *round, c testCase) {
-	server := start(t, c.network())
+	server := start(t, c.network(), 2)
 	r.t, r.other, r.history = t, newOtherClient(t, server.direct), newHoldHistory()
 	r.length = 10 * roundTTL
 	switch {

@@ -31,11 +31,11 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// faultyServer is a real server behind two endpoints, which act as two cluster members, one of
+// faultyServer is a real server behind several endpoints, which act as cluster members, one of
 // them the leader. It applies a scenario's faults to connections and operations.
 type faultyServer struct {
 	direct  *grpc.ClientConn // bypasses the faults
-	members [2]string        // the endpoints' real addresses, behind the faulty network
+	members []string         // the endpoints' real addresses, behind the faulty network
 	net     *nettest.Faulty
 
 	t       testing.TB
@@ -56,6 +56,7 @@ type faultyServer struct {
 	mended chan struct{}    // closed by mend
 	ends   time.Duration    // each call is reset after this long; 0 for never
 	leader int
+	frozen int // the member whose traffic is held back; -1 for none
 
 	rejectsOwn bool      // the HTTP API does not know a revocation's field "own"
 	failedOver time.Time // when the leader last changed
@@ -71,8 +72,9 @@ type fault struct {
 }
 
 // start runs a server on a network until the test ends.
-func start(t testing.TB, on nettest.Network) *faultyServer {
+func start(t testing.TB, on nettest.Network, members int) *faultyServer {
 	h := &faultyServer{t: t, on: on, stop: func() {}, calls: make(map[string]int), faults: make(map[string]fault), mended: make(chan struct{})}
+	h.members, h.frozen = make([]string, members), -1
 	h.audit = path.Join(t.TempDir(), "audit")
 	err := h.restart()
 	if err != nil {
@@ -109,7 +111,7 @@ func start(t testing.TB, on nettest.Network) *faultyServer {
 		group.Go(func() { member.Serve(l) })
 		t.Cleanup(member.Stop)
 	}
-	h.net = on.Faulty(t, h.members[:]...)
+	h.net = on.Faulty(t, h.members...)
 	return h
 }
 
@@ -222,13 +224,15 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 		d, err := time.ParseDuration(args[len(args)-1])
 		h.ends = d
 		return err
-	case "fail-over": // the other member becomes the leader, and all connections break
-		h.leader, h.failedOver = 1-h.leader, time.Now()
+	case "fail-over": // the next member becomes the leader, and all connections break
+		h.electNext()
 		h.net.Reset()
 	case "kill": // the same, and the old leader stays down
 		h.traffic.kill(h.leader)
-		h.leader, h.failedOver = 1-h.leader, time.Now()
+		h.electNext()
 		h.net.Reset()
+	case "freeze", "freeze-follower":
+		h.freeze(harm == "freeze")
 	case "reject-own":
 		h.rejectsOwn = true
 	case "cut":
@@ -245,13 +249,32 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 	case "mend":
 		h.net.Mend()
 		clear(h.faults)
-		h.ends = 0
+		h.ends, h.frozen = 0, -1
 		close(h.mended)
 		h.mended = make(chan struct{})
 	default:
 		return fmt.Errorf("server %s: no such fault", harm)
 	}
 	return nil
+}
+
+// electNext makes the next member that is not frozen the leader. The caller must hold h.mu.
+func (h *faultyServer) electNext() {
+	h.leader, h.failedOver = (h.leader+1)%len(h.members), time.Now()
+	if h.leader == h.frozen {
+		h.electNext()
+	}
+}
+
+// freeze holds back the traffic of the leader, which is replaced, or of the member after it. The caller must hold h.mu.
+func (h *faultyServer) freeze(leader bool) {
+	if leader {
+		h.frozen = h.leader
+		h.electNext()
+	} else {
+		h.frozen = (h.leader + 1) % len(h.members)
+	}
+	h.net.HoldOnly(h.members[h.frozen])
 }
 
 // proxy forwards a call to the server.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -24,13 +25,16 @@ import (
 
 var (
 	program  = flag.String("program", "", "command line of the client under test (default: the Go client)")
-	without  = flag.String("without", "fork", "skip the scenarios that need these comma-separated features: cancel, endpoints, fork, jump")
+	without  = flag.String("without", "fork", "skip the scenarios that need these comma-separated features: cancel, endpoints, fork, jump, silence")
 	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
 )
 
 // maxSharing is how many cases run in one program at a time. They must be able to renew their
 // leases even if other work suddenly takes most of the machine.
 const maxSharing = 32
+
+// maxMembers is the highest number on a #members line.
+const maxMembers = 5
 
 func TestMain(m *testing.M) {
 	if transport := os.Getenv(goClientEnv); transport != "" {
@@ -116,7 +120,7 @@ type testCase struct {
 	file     string
 	signals  bool     // the scenario sends signals to the client under test
 	mayShare bool     // the scenario is a matrix, and none of its commands affects a whole process
-	members  bool     // the client gets the endpoints of both members
+	members  int      // how many members' endpoints the client gets; 0 for only the first of two
 	words    []string // all words of the scenario's #cases lines
 	chosen   []string // one word of each line
 
@@ -130,7 +134,7 @@ var (
 	signalCommand  = regexp.MustCompile(`(?m)^client (stop|kill)$`)
 	processCommand = regexp.MustCompile(`(?m)^client (stop|kill|jump|block|fork|end)\b`)
 	casesLine      = regexp.MustCompile(`(?m)^#cases (.*)$`)
-	membersLine    = regexp.MustCompile(`(?m)^#members$`)
+	membersLine    = regexp.MustCompile(`(?m)^#members ([2-5])$`)
 	exceptLine     = regexp.MustCompile(`(?m)^#except (.*)$`)
 )
 
@@ -153,9 +157,12 @@ func readCases(t *testing.T) (cases []testCase) {
 // matches no #except line.
 func expand(file, text string) []testCase {
 	cases := []testCase{{
-		name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file, members: membersLine.MatchString(text),
+		name: strings.TrimSuffix(filepath.Base(file), ".txt"), file: file,
 		signals: signalCommand.MatchString(text), mayShare: casesLine.MatchString(text) && !processCommand.MatchString(text),
 	}}
+	if line := membersLine.FindStringSubmatch(text); line != nil {
+		cases[0].members, _ = strconv.Atoi(line[1])
+	}
 	for _, line := range casesLine.FindAllStringSubmatch(text, -1) {
 		words := strings.Fields(line[1])
 		var product []testCase
@@ -191,7 +198,7 @@ func (c testCase) condition(text string) (bool, error) {
 		return c.transport == "stream", nil
 	case "probes": // the client may send renewals to test a new stream and to move its leases there
 		return *program != "" && !*overHTTP, nil
-	case "cancel", "endpoints", "fork", "jump":
+	case "cancel", "endpoints", "fork", "jump", "silence":
 		return supports(text), nil
 	}
 	for word := range strings.SplitSeq(text, "|") {
@@ -215,12 +222,12 @@ func (c testCase) network() nettest.Network {
 // run plays the case with its own server, and the client that startClient connects to it.
 func (c testCase) run(t *testing.T, startClient func(t testing.TB, endpoint string) (player, error)) {
 	setUp := func(env *testscript.Env) (err error) {
-		s := &scene{server: start(t, c.network()), open: make(map[string]<-chan answer)}
+		s := &scene{server: start(t, c.network(), max(c.members, 2)), open: make(map[string]<-chan answer)}
 		s.other = newOtherClient(t, s.server.direct)
 		env.Values[sceneKey{}] = s
 		endpoints := s.server.endpoint(0)
-		if c.members && supports("endpoints") {
-			endpoints += "," + s.server.endpoint(1)
+		for i := 1; i < c.members && supports("endpoints"); i++ {
+			endpoints += "," + s.server.endpoint(i)
 		}
 		s.client, err = startClient(t, endpoints)
 		return err

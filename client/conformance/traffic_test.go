@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// traffic measures the load that a client puts on both members, including what they reject.
+// traffic measures the load that a client puts on all members, including what they reject.
 type traffic struct {
 	mu     sync.Mutex
-	dead   [2]bool // by member
+	dead   [maxMembers]bool // by member
 	since  time.Time
 	counts trafficCounts
 }

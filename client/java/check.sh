@@ -21,6 +21,6 @@ $java -XX:ArchiveClassesAtExit="$tools/program.jsa" -Ddistlock.binary="$binary" 
 # The cases that share a JVM run separately from those that start one, so that neither starves the other on a loaded machine.
 cd ../conformance
 for selection in -test.run -test.skip; do
-	"$tools/conformance" $selection TestConformance/shared -test.timeout 5m -test.parallel 4 -http -without fork \
+	"$tools/conformance" $selection TestConformance/shared -test.timeout 5m -test.parallel 4 -http -without fork,silence \
 		-program "$java -XX:SharedArchiveFile=$tools/program.jsa io.github.distlock.ConformanceProgram"
 done

@@ -23,7 +23,7 @@ if grep deprecated "$tools/build.log"; then exit 1; fi
 suite() {
 	name=$1 without=$2
 	shift 2
-	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
+	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "silence,$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"
 }
 (cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)
