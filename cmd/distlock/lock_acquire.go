@@ -102,22 +102,17 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 
 func (f *acquireFlags) isShared() bool { return f.shared || f.limit > 0 }
 
-// acquireTimeout returns the timeout for an acquisition with a limited wait: the wait plus
-// responseMargin, or the call timeout if that is longer. A limited wait also shortens the call
-// timeout, unless --timeout is set.
+// acquireTimeout returns the timeout for an acquisition with a limited wait: the wait plus searchTime. The call
+// timeout applies if it is longer, unless the user has limited only the wait.
 func (f *acquireFlags) acquireTimeout(flags *pflag.FlagSet, timeout time.Duration) time.Duration {
 	if (flags.Changed("wait") || flags.Changed("nonblock")) && !flags.Changed("timeout") {
-		timeout = shortTimeout
+		return f.wait + searchTime
 	}
-	return max(f.wait+responseMargin, timeout)
+	return max(f.wait+searchTime, timeout)
 }
 
-// responseMargin is added to the wait. Without it, the client would request a shorter wait from
-// the server than the user specified.
-const responseMargin = time.Second
-
-// shortTimeout is long enough for a cluster to elect a new leader.
-const shortTimeout = 2 * time.Second
+// searchTime is long enough to leave a silent server, or for a cluster to elect a new leader.
+const searchTime = 2 * time.Second
 
 // metadataFlag adds --metadata. The flag is repeated for each pair, because values may contain
 // commas.

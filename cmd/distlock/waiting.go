@@ -73,7 +73,7 @@ func (s *waitStatus) update(ctx context.Context) {
 // describe returns the rest of the line as a format, and the names for the whole line. Of several
 // locks, it describes the first that blocks the request.
 func (s *waitStatus) describe(ctx context.Context) (format string, names []string) {
-	ctx, cancel := context.WithTimeout(ctx, shortTimeout)
+	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()
 	for _, name := range s.names {
 		k, err := s.c.Get(ctx, name)
