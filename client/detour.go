@@ -69,7 +69,7 @@ func (cs *connections) redirect(follower *connection, advertised string) (switch
 }
 
 func (e *endpoint) isAt(advertised string) bool {
-	return e.target == advertised || e.address == advertised
+	return e.target == advertised || e.address.Primary == advertised || e.address.Fallback == advertised
 }
 
 // send makes one attempt of an operation; see connection.send. A renewal starts no search, because after

@@ -5,14 +5,16 @@ import (
 	"time"
 
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/distlock/distlock/internal/clientnet"
 )
 
 // endpoint is one place to reach a server. A host name has one for each of its addresses.
 // connections.mu guards the fields, except target and host.
 type endpoint struct {
-	target  string // HOST:PORT, as the user or a member gave it
-	host    *host  // nil unless the client resolves the target itself
-	address string // which of the host's addresses it stands for; "" for none yet
+	target  string            // HOST:PORT, as the user or a member gave it
+	host    *host             // nil unless the client resolves the target itself
+	address clientnet.Address // which of the host's addresses it stands for; zero for none yet
 
 	conn     *connection   // nil until first use
 	failedAt uint64        // the order in which endpoints have failed since the last success; 0 if it has not

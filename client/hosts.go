@@ -7,8 +7,9 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"syscall"
 	"time"
+
+	"github.com/distlock/distlock/internal/clientnet"
 )
 
 // lookupGrace is how long a dial waits for a lookup if the host has addresses from an earlier one.
@@ -20,7 +21,7 @@ type host struct {
 	name, port string
 
 	// Guarded by connections.mu.
-	addresses []string      // as IP:PORT
+	addresses []clientnet.Address
 	err       error         // of the last lookup
 	pending   chan struct{} // closed when the lookup in progress ends; nil if there is none
 }
@@ -56,13 +57,7 @@ func (cs *connections) dial(ctx context.Context, e *endpoint) (net.Conn, error) 
 	if len(addresses) == 0 {
 		return nil, cmp.Or(err, ErrClosed)
 	}
-	address = cmp.Or(address, addresses[0]) // the name has fewer addresses than it once had
-	conn, err := cs.network.Dial(ctx, "tcp", address)
-	lacksFamily := errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT)
-	if lacksFamily && address != addresses[0] { // a lookup lists those last, and the error of the first says more
-		return nil, syscall.ECONNREFUSED
-	}
-	return conn, err
+	return cs.network.DialAddress(ctx, cmp.Or(address, addresses[0])) // a name may have fewer addresses than it once had
 }
 
 // startLookup starts a lookup, unless one is in progress. It outlives the dial that needs it, because a
@@ -91,21 +86,21 @@ func (h *host) record(found []net.IPAddr, err error) {
 		h.err = errors.New("the DNS lookup failed: " + failure.Err)
 		return
 	}
-	h.addresses, h.err = mapSlice(found, func(ip net.IPAddr) string { return net.JoinHostPort(ip.String(), h.port) }), err
+	h.addresses, h.err = clientnet.Addresses(found, h.port), err
 }
 
 // assignAddresses gives each of a host's addresses an endpoint. The caller must hold cs.mu.
 func (cs *connections) assignAddresses(h *host, target string) {
 	for _, e := range cs.endpoints {
 		if e.host == h && !slices.Contains(h.addresses, e.address) {
-			e.address = ""
+			e.address = clientnet.Address{}
 		}
 	}
-	find := func(address string) int {
+	find := func(address clientnet.Address) int {
 		return slices.IndexFunc(cs.endpoints, func(e *endpoint) bool { return e.host == h && e.address == address })
 	}
 	for _, address := range h.addresses {
-		switch spare := find(""); {
+		switch spare := find(clientnet.Address{}); {
 		case find(address) >= 0:
 		case spare >= 0:
 			cs.endpoints[spare].address = address

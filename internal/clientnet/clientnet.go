@@ -1,4 +1,4 @@
-// Package clientnet lets tests replace the Go client's name lookups and TCP dials.
+// Package clientnet makes the Go client's name lookups and TCP dials, and lets tests replace them.
 package clientnet
 
 import (

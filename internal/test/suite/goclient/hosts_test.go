@@ -24,6 +24,8 @@ import (
 const (
 	liveIP, refusingIP, silentIP, unroutableIP, webIP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1", "192.0.2.4"
 
+	silentIPv6 = "2001:db8::2"
+
 	namedEndpoint = "locks.test:1"
 )
 
@@ -72,7 +74,7 @@ func (d *fakeDNS) dial(ctx context.Context, _, address string) (net.Conn, error)
 		return nil, syscall.ECONNREFUSED
 	case unroutableIP:
 		return nil, syscall.EADDRNOTAVAIL
-	case silentIP:
+	case silentIP, silentIPv6:
 		<-ctx.Done()
 		return nil, ctx.Err()
 	case webIP:
@@ -117,9 +119,19 @@ func wantGetError(t *testing.T, c *client.Client, want string) {
 func TestEveryAddressIsAnEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, c := startFakeDNS(t, client.WithNoServerTimeout(time.Nanosecond))
-		d.set(time.Millisecond, nil, refusingIP, silentIP, liveIP)
+		d.set(time.Millisecond, nil, unroutableIP, refusingIP, silentIP, liveIP)
 		wantGetWithin(t, c, 1300*time.Millisecond)
 	})
+}
+
+func TestOtherFamilyIsDialedSoon(t *testing.T) {
+	for first, limit := range map[string]time.Duration{silentIPv6: 300 * time.Millisecond, unroutableIP: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			d, c := startFakeDNS(t)
+			d.set(0, nil, first, liveIP)
+			wantGetWithin(t, c, limit)
+		})
+	}
 }
 
 func TestSlowLookupIsShared(t *testing.T) {
