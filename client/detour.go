@@ -159,7 +159,7 @@ func (d *detour) candidates(advertised string) (listed []*connection, unlisted *
 	others := slices.DeleteFunc(slices.Clone(cs.endpoints), func(e *endpoint) bool { return e == d.follower.endpoint })
 	isAdvertised := func(e *endpoint) bool { return e.isAt(advertised) }
 	if slices.ContainsFunc(others, isAdvertised) {
-		others = slices.DeleteFunc(others, func(e *endpoint) bool { return !isAdvertised(e) })
+		others = slices.DeleteFunc(others, func(e *endpoint) bool { return !isAdvertised(e) || e.failedAt > 0 }) // failOver retries those
 	} else if !isAdvertised(d.follower.endpoint) && len(cs.endpoints) < maxEndpoints {
 		unlisted, _ = cs.connect(&endpoint{target: advertised})
 	}
