@@ -706,7 +706,7 @@ func TestConnectionsTargetOneIncarnation(t *testing.T) {
 				return l.transport.RequestPreVote(wrong.ID, raft.ServerAddress(wrong.Address), &raft.RequestPreVoteRequest{}, &raft.RequestPreVoteResponse{})
 			},
 			func() error {
-				return l.transport.AppendEntries(wrong.ID, raft.ServerAddress(wrong.Address), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+				return l.transport.AppendEntries(wrong.ID, raft.ServerAddress(wrong.Address), &raft.AppendEntriesRequest{Term: l.Term()}, &raft.AppendEntriesResponse{})
 			},
 			func() error {
 				_, err := l.transport.AppendEntriesPipeline(wrong.ID, raft.ServerAddress(wrong.Address))

@@ -606,7 +606,7 @@ def test_watch_does_not_start_at_a_stale_revision(distlock_server: str, monkeypa
         async def refuse(*_: Any) -> AsyncIterator[Any]:
             monkeypatch.setattr(watch, "_listen", accept)
             await asyncio.to_thread(lambda: other.lock("stale/missed").acquire())
-            raise watch.TransientError("this member is cut off", "NOT_LEADER")
+            raise TransientError("this member is cut off", "NOT_LEADER")
             yield
 
         async def accept(*args: Any) -> AsyncIterator[Any]:
