@@ -25,7 +25,8 @@ def test_sigterm_releases_the_lock(kind: str, distlock_server: str) -> None:
     handles = next(program for program in programs("docs/python.md") if "SIGTERM" in program)
     program = next(program for program in programs("docs/python.md") if kind in program and "working with token" in program)
     program = "".join(line for line in handles.splitlines(True) if "signal" in line or "sys" in line) + program
-    waits = "await asyncio.sleep(600)" if "Async" in kind else "signal.pause()"
+    # Python runs a handler only between calls, so signal.pause() would miss a signal that arrives just before it.
+    waits = "await asyncio.sleep(600)" if "Async" in kind else "import time; [time.sleep(0.05) for _ in range(12000)]"
     program = program.replace("lock.token)", f"lock.token, flush=True); {waits}").replace("localhost:50051", distlock_server)
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as running:
         assert running.stdout and "working with token" in running.stdout.readline()
