@@ -64,7 +64,8 @@ func (t timeline) justifiedPause(group []string, client string) time.Duration {
 		if (isElecting || m.mayReplaceLeader(group)) && !slices.Contains(replaced, m.leader) {
 			replaced = append(replaced, m.leader)
 		}
-		reconnects = reconnects || m.has(client, forgotten)
+		// A member's forgotten connections include those of its clients.
+		reconnects = reconnects || m.has(client, forgotten) || m.has(m.leader, forgotten)
 	}
 	pause := time.Duration(len(replaced)) * (time.Second + 4*syncTime)
 	if reconnects {
