@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"strings"
 	"testing"
@@ -85,6 +86,7 @@ func useHostOnlyCertificates(t *testing.T) func(*Config) {
 		}
 		own := hostOnlyConfig(t, issue, cfg.NodeID, host)
 		cfg.PeerAddress, cfg.PeerListen, cfg.PeerTLS, cfg.Dial = host+":"+port, "127.0.0.1:"+port, own.PeerTLS, own.Dial
+		cfg.InitialCluster = maps.Clone(cfg.InitialCluster) // the members share the map
 		for name, address := range cfg.InitialCluster {
 			_, port, _ := net.SplitHostPort(address)
 			cfg.InitialCluster[name] = name + ".test:" + port
