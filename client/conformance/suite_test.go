@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -134,7 +135,7 @@ var (
 	signalCommand  = regexp.MustCompile(`(?m)^client (stop|kill)$`)
 	processCommand = regexp.MustCompile(`(?m)^client (stop|kill|jump|block|fork|end)\b`)
 	casesLine      = regexp.MustCompile(`(?m)^#cases (.*)$`)
-	membersLine    = regexp.MustCompile(`(?m)^#members ([2-5])$`)
+	membersLine    = regexp.MustCompile(`(?m)^#members(?: ([2-5]))?$`)
 	exceptLine     = regexp.MustCompile(`(?m)^#except (.*)$`)
 )
 
@@ -161,7 +162,7 @@ func expand(file, text string) []testCase {
 		signals: signalCommand.MatchString(text), mayShare: casesLine.MatchString(text) && !processCommand.MatchString(text),
 	}}
 	if line := membersLine.FindStringSubmatch(text); line != nil {
-		cases[0].members, _ = strconv.Atoi(line[1])
+		cases[0].members, _ = strconv.Atoi(cmp.Or(line[1], "2")) // the scenarios of earlier releases give no number
 	}
 	for _, line := range casesLine.FindAllStringSubmatch(text, -1) {
 		words := strings.Fields(line[1])
