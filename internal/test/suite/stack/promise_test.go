@@ -54,20 +54,24 @@ func (t timeline) isConnectedMajority(group []string, client string) bool {
 // disks count only if the leader changes, or if the client has to find another connection and renews late.
 func (t timeline) justifiedPause(group []string, client string) time.Duration {
 	var syncTime time.Duration
-	var replaced []string // leaders that had a reason to change
-	reconnects := false
+	changes := 0 // terms of leadership that had a reason to end; a member that is elected again counts again
+	isCounted, reconnects := false, false
 	for i, m := range t {
 		for _, member := range group {
 			syncTime = max(syncTime, m.syncTime(member))
 		}
+		if i > 0 && m.leader != t[i-1].leader {
+			isCounted = false
+		}
 		isElecting := m.leader == "" && i == 0
-		if (isElecting || m.mayReplaceLeader(group)) && !slices.Contains(replaced, m.leader) {
-			replaced = append(replaced, m.leader)
+		if (isElecting || m.mayReplaceLeader(group)) && !isCounted {
+			changes++
+			isCounted = true
 		}
 		// A member's forgotten connections include those of its clients.
 		reconnects = reconnects || m.has(client, forgotten) || m.has(m.leader, forgotten)
 	}
-	pause := time.Duration(len(replaced)) * (time.Second + 4*syncTime)
+	pause := time.Duration(changes) * (time.Second + 4*syncTime)
 	if reconnects {
 		pause += time.Second + syncTime
 	}
@@ -111,6 +115,7 @@ func TestPromise(t *testing.T) {
 	at := func(when time.Duration, leader string, faults ...fault) moment {
 		return moment{at: when, leader: leader, faults: faults, voters: []string{"n1", "n2", "n3"}}
 	}
+	forget := fault{kind: forgotten, host: "n1"}
 	joining := func(m moment) moment {
 		m.changing = "n4"
 		return m
@@ -131,6 +136,8 @@ func TestPromise(t *testing.T) {
 		"the leader dies, syncs take 0.8 s, TTL 5 s":   {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
 		"the leader dies, another disk hangs":          {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
 		"disks hang during a transfer":                 {timeline{at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs))}, 30 * s, false},
+		"the leader's connections are forgotten":       {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
+		"they are forgotten again in its next term":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
 		"two members die":                              {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
 		"two members were down long before":            {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
 		"a member dies while another joins":            {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
