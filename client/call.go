@@ -63,7 +63,7 @@ func (cs *connections) doIn(ctx context.Context, in *cluster, op *pb.Operation) 
 	return answer, cs.asUnavailable(err)
 }
 
-// A first round that finds no leader goes on for electionTries more attempts, because an election normally takes milliseconds.
+// A first round that finds no leader makes electionTries more attempts, because an election normally takes milliseconds.
 const electionTries, electionPause = 6, 25 * time.Millisecond
 
 // tryRound makes an attempt of an operation, and further ones while failOver has a new place for them, but
@@ -79,6 +79,9 @@ func (cs *connections) tryRound(ctx context.Context, op *pb.Operation, opts atte
 		conn, err := cs.pick()
 		if err != nil {
 			return nil, err
+		}
+		if opts.onAttempt != nil {
+			opts.onAttempt(conn)
 		}
 		answer, err := conn.send(ctx, copyOperation(op), opts)
 		if err == nil {

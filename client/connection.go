@@ -34,8 +34,8 @@ type connection struct {
 }
 
 // newConnection returns a connection that connects on first use.
-func (cs *connections) newConnection(e *endpoint) (*connection, error) {
-	c := &connection{pool: cs, endpoint: e, level: serverLevel{sem: make(chan struct{}, 1)}}
+func (cs *connections) newConnection(e *endpoint) (c *connection, err error) {
+	c = &connection{pool: cs, endpoint: e, level: serverLevel{sem: make(chan struct{}, 1)}}
 	c.acceptCalls()
 	opts := append([]grpc.DialOption{
 		// This also ignores HTTPS_PROXY, which is meant for web traffic: a lock service is usually
@@ -60,7 +60,6 @@ func (cs *connections) newConnection(e *endpoint) (*connection, error) {
 	if cs.token != nil {
 		opts = append(opts, grpc.WithPerRPCCredentials(cs.token))
 	}
-	var err error
 	c.ClientConn, err = grpc.NewClient("passthrough:///"+strings.ReplaceAll(e.target, "%", "%25"), opts...) // escape the % in an IPv6 zone
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %q: %w", e.target, err)

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/internal/clientnet"
@@ -27,7 +28,8 @@ type connections struct {
 	busy       chan struct{}  // signals watchLiveness that a call has begun
 	group      sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
 	network    clientnet.Network
-	loneTarget bool // the user gave one endpoint
+	lookups    singleflight.Group // by target
+	loneTarget bool               // the user gave one endpoint
 
 	// Set by options.
 	dialOptions     []grpc.DialOption
@@ -79,7 +81,7 @@ func (cs *connections) open(endpoints []string) error {
 		if why := checkEndpoint(target); why != "" {
 			return invalid("endpoint", fmt.Sprintf("invalid endpoint %q: %s; use HOST:PORT, such as %s", target, why, DefaultEndpoint))
 		}
-		cs.endpoints = append(cs.endpoints, &endpoint{target: target, host: newHost(target)})
+		cs.endpoints = append(cs.endpoints, &endpoint{target: target})
 	}
 	cs.current, cs.loneTarget, cs.network = cs.endpoints[0], len(endpoints) == 1, clientnet.From(cs.dialOptions)
 	if err := cs.loadCredentials(); err != nil {
@@ -111,13 +113,11 @@ func checkEndpoint(endpoint string) string {
 	return ""
 }
 
-// maxEndpoints limits the endpoints that lookups and redirects add.
-const maxEndpoints = 32
-
-func (cs *connections) endpointCount() int {
+// snapshot returns the current connection, which may be nil, and the number of endpoints.
+func (cs *connections) snapshot() (current *connection, endpoints int) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	return len(cs.endpoints)
+	return cs.current.conn, len(cs.endpoints)
 }
 
 // all returns a connection to each usable endpoint, and the first error.

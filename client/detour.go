@@ -1,9 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/status"
@@ -13,9 +16,7 @@ import (
 )
 
 const (
-	// leaderGrace is how long operations wait for the first search. The leader's stream is worth
-	// a short wait, because only a stream pushes losses and recalls.
-	leaderGrace    = 100 * time.Millisecond
+	leaderGrace    = 100 * time.Millisecond // how long operations wait for the leader's stream, which pushes losses and recalls
 	searchTimeout  = 2 * time.Second
 	maxSearchPause = time.Second
 )
@@ -24,14 +25,12 @@ const (
 // stream. The address that the leader advertises may be unreachable or belong to another server, so
 // the client switches only to a standby, or after a search has found the follower's own leader.
 type detour struct {
-	follower *connection
-	ended    context.Context // done once a search has found the leader, or that the follower has none
-	end      context.CancelFunc
-
-	// Guarded by connections.mu.
-	decided   context.Context // done once operations no longer wait for the first search; nil before it
-	searching bool
-	searches  backoff
+	follower    *connection
+	ended       context.Context // done once a search has found the leader, or that the follower has none
+	decided     context.Context // done once operations no longer wait for the first search
+	end, decide context.CancelFunc
+	searching   atomic.Bool
+	searches    backoff // guarded by connections.mu
 }
 
 // handleRedirect reroutes the next attempt if err is a follower's rejection of an operation on the stream.
@@ -63,13 +62,10 @@ func (cs *connections) redirect(follower *connection, advertised string) (switch
 	if follower.detour.Load() == nil {
 		d := &detour{follower: follower}
 		d.ended, d.end = context.WithCancel(context.Background())
+		d.decided, d.decide = context.WithCancel(d.ended)
 		follower.detour.Store(d)
 	}
 	return false
-}
-
-func (e *endpoint) isAt(advertised string) bool {
-	return e.target == advertised || e.address.Primary == advertised || e.address.Fallback == advertised
 }
 
 // send makes one attempt of an operation; see connection.send. A renewal starts no search, because after
@@ -77,10 +73,11 @@ func (e *endpoint) isAt(advertised string) bool {
 func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions) (*pb.Answer, error) {
 	if cs := d.follower.pool; op.GetKeepAlive() == nil {
 		cs.mu.Lock()
-		decided := d.startSearch()
+		d.startSearch()
 		cs.mu.Unlock()
 		select {
-		case <-decided:
+		case <-d.decided.Done():
+		case <-cs.ctx.Done():
 		case <-ctx.Done():
 			return nil, unsentError{status.FromContextError(ctx.Err()).Err()}
 		}
@@ -96,63 +93,46 @@ func (d *detour) send(ctx context.Context, op *pb.Operation, opts attemptOptions
 	return d.follower.sendUnary(call, op, opts)
 }
 
-// startSearch starts a search in the background, if one is due. It returns d.decided's channel. The caller
-// must hold connections.mu.
-func (d *detour) startSearch() <-chan struct{} {
-	cs, decide := d.follower.pool, func() {}
-	if d.decided == nil {
-		d.decided, decide = context.WithTimeout(cs.ctx, leaderGrace)
+// startSearch starts a search in the background, if one is due. The caller must hold connections.mu.
+func (d *detour) startSearch() {
+	if cs := d.follower.pool; !d.searching.Load() && cs.ctx.Err() == nil && d.searches.allow(maxSearchPause) {
+		d.searching.Store(true)
+		cs.group.Go(d.search)
 	}
-	if d.searching || cs.ctx.Err() != nil || !d.searches.allow(maxSearchPause) {
-		decide()
-		return d.decided.Done()
-	}
-	d.searching = true
-	cs.group.Go(func() {
-		defer decide()
-		d.search()
-		cs.mu.Lock()
-		defer cs.mu.Unlock()
-		d.searching = false
-	})
-	return d.decided.Done()
 }
 
 // search asks the follower for its leader, and probes the places where that may be.
 func (d *detour) search() {
-	cs := d.follower.pool
-	ctx, cancel := context.WithTimeout(cs.ctx, searchTimeout)
+	defer d.searching.Store(false)
+	defer d.decide()
+	defer time.AfterFunc(leaderGrace, d.decide).Stop()
+	ctx, cancel := context.WithTimeout(d.follower.pool.ctx, searchTimeout)
 	defer cancel()
-	own := d.follower.probeRole(ctx)
-	if own.leader == "" {
-		if own.leads || own.follows { // its stream serves operations, or fails them at once
+	ownCluster, own := d.follower.probeRole(ctx)
+	if own == nil || own.Leader == "" {
+		if own == nil || own.Reason == reason.NotLeader { // its stream serves operations, or fails them at once
 			d.switchTo(d.follower)
 		}
 		return
 	}
 	var group sync.WaitGroup
-	listed, unlisted := d.candidates(own.leader)
-	try := func(c *connection) (adopted bool) {
-		role := c.probeRole(ctx)
-		sameCluster := own.cluster == "" || own.cluster == role.cluster
-		if !role.leads || !sameCluster || !d.switchTo(c) {
-			return false
-		}
-		cancel()
-		return true
-	}
-	for _, c := range listed {
-		group.Go(func() { try(c) })
-	}
-	if unlisted != nil && !try(unlisted) {
-		unlisted.Close()
+	for conn, isListed := range d.candidates(own.Leader) {
+		group.Go(func() {
+			cluster, err := conn.probeRole(ctx)
+			sameCluster := ownCluster == "" || ownCluster == cluster
+			if err == nil && sameCluster && d.switchTo(conn) {
+				cancel()
+			} else if !isListed {
+				conn.Close()
+			}
+		})
 	}
 	group.Wait()
 }
 
-// candidates returns connections to the endpoints at an advertised address. If there is none, the leader may be
-// any endpoint under another name, or at a new one, whose connection the caller must close or pass to switchTo.
-func (d *detour) candidates(advertised string) (listed []*connection, unlisted *connection) {
+// candidates returns connections to the endpoints at an advertised address. If there is none, the leader may be any endpoint
+// under another name, or at a new one. That one is marked false, and the caller must close it or pass it to switchTo.
+func (d *detour) candidates(advertised string) map[*connection]bool {
 	cs := d.follower.pool
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -161,14 +141,15 @@ func (d *detour) candidates(advertised string) (listed []*connection, unlisted *
 	if slices.ContainsFunc(others, isAdvertised) {
 		others = slices.DeleteFunc(others, func(e *endpoint) bool { return !isAdvertised(e) || e.failedAt > 0 }) // failOver retries those
 	} else if !isAdvertised(d.follower.endpoint) && len(cs.endpoints) < maxEndpoints {
-		unlisted, _ = cs.connect(&endpoint{target: advertised})
+		others = append(others, &endpoint{target: advertised, learned: true})
 	}
+	isListed := make(map[*connection]bool)
 	for _, e := range others {
 		if conn, err := cs.connect(e); err == nil {
-			listed = append(listed, conn)
+			isListed[conn] = slices.Contains(cs.endpoints, e)
 		}
 	}
-	return listed, unlisted
+	return isListed
 }
 
 // switchTo ends the detour and makes conn the current connection. It returns false if it is too late for that.
@@ -191,34 +172,24 @@ func (d *detour) switchTo(conn *connection) bool {
 	return true
 }
 
-// serverRole is the result of a probe. The zero value means that the probe failed.
-type serverRole struct {
-	leads, follows bool
-	leader         string // the address that a follower's leader advertises; "" if it knows none
-	cluster        string // "" if the server reports none
-}
-
 // probeRole sends an empty renewal on a stream of its own. That needs no permission, changes
-// nothing, and succeeds only on a leader.
-func (c *connection) probeRole(ctx context.Context) serverRole {
+// nothing, and succeeds only on a leader. cluster is "" if the server reports none.
+func (c *connection) probeRole(ctx context.Context) (cluster string, _ *Error) {
 	ctx, cancel := context.WithCancel(forCluster(ctx, nil))
 	defer cancel()
 	rpc, err := pb.NewStreamServiceClient(c).Multiplex(ctx)
 	if err != nil {
-		return serverRole{}
+		return "", toError(err)
 	}
 	op := keepAliveOperation(&pb.KeepAliveRequest{})
 	op.Id = 1
 	rpc.Send(&pb.MultiplexRequest{Operations: []*pb.Operation{op}}) // Recv reports any error
 	msg, err := rpc.Recv()
-	for _, a := range msg.GetAnswers() {
-		if a.GetFailure() == nil {
-			return serverRole{leads: true, cluster: msg.GetClusterId()}
-		}
-		err = failureError(a.GetFailure())
+	if len(msg.GetAnswers()) == 0 {
+		return "", toError(cmp.Or(err, io.ErrUnexpectedEOF))
 	}
-	if err == nil || toError(err).Reason != reason.NotLeader {
-		return serverRole{}
+	if failure := msg.Answers[0].GetFailure(); failure != nil {
+		return msg.GetClusterId(), failureError(failure)
 	}
-	return serverRole{follows: true, leader: toError(err).Leader, cluster: msg.GetClusterId()}
+	return msg.GetClusterId(), nil
 }

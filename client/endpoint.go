@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -10,11 +9,12 @@ import (
 )
 
 // endpoint is one place to reach a server. A host name has one for each of its addresses.
-// connections.mu guards the fields, except target and host.
+// connections.mu guards the fields, except target and learned.
 type endpoint struct {
-	target  string            // HOST:PORT, as the user or a member gave it
-	host    *host             // nil unless the client resolves the target itself
-	address clientnet.Address // which of the host's addresses it stands for; zero for none yet
+	target    string            // HOST:PORT
+	learned   bool              // a member advertised the target, so it stands for one server
+	address   clientnet.Address // which of the name's addresses it stands for; zero for none
+	resolving bool              // a dial is waiting for the first address
 
 	conn     *connection   // nil until first use
 	failedAt uint64        // the order in which endpoints have failed since the last success; 0 if it has not
@@ -50,27 +50,16 @@ func (e *endpoint) state() state {
 	return idle
 }
 
-// candidate is an endpoint as choose sees it.
-type candidate struct {
-	state    state
-	failedAt uint64
+// isAt reports whether the endpoint leads to an address that a member has advertised.
+func (e *endpoint) isAt(advertised string) bool {
+	return e.target == advertised || e.address.Primary == advertised || e.address.Fallback == advertised
 }
 
-// isLastResort reports whether a call would probably wait for the endpoint in vain.
-func (c candidate) isLastResort() bool {
-	return c.state >= down || (c.state != ready && c.failedAt > 0)
-}
-
-// choose returns the index of the endpoint to use next. Every endpoint gets a turn, those in a better
-// state first. After that, the connected ones alternate. Ties go in order, starting at current.
-func choose(candidates []candidate, current int) int {
-	best := current
-	for offset := range candidates {
-		i := (current + offset) % len(candidates)
-		a, b := candidates[i], candidates[best]
-		if cmp.Or(compareBool(a.isLastResort(), b.isLastResort()), cmp.Compare(a.failedAt, b.failedAt), cmp.Compare(a.state, b.state)) < 0 {
-			best = i
-		}
+// rank decides which endpoint is next: the one with the lowest. Every endpoint gets a turn, those in
+// a better state first. After that, the connected ones alternate.
+func rank(s state, failedAt uint64) []uint64 {
+	if s >= down || (s != ready && failedAt > 0) { // a call would probably wait for it in vain
+		return []uint64{1, failedAt, uint64(s)}
 	}
-	return best
+	return []uint64{0, failedAt, uint64(s)}
 }

@@ -11,16 +11,10 @@ import (
 )
 
 const (
-	// Fewer endpoints than this are not the members of a cluster that can fail over.
-	minStandbyEndpoints = 3
-	// In a cluster of three, one of the standbys is the next leader.
-	maxStandbys = 2
-	// A renewal that takes twice as long as the fastest, plus busyMargin, shows that the servers are busy.
-	busyMargin = 50 * time.Millisecond
-
-	// standbyPause is the time between dials to an unreachable endpoint that no call needs.
-	standbyPause = 15 * time.Second
-
+	maxEndpoints      = 32                     // limits those that lookups and redirects add
+	maxStandbys       = 2                      // in a cluster of three, one of them is the next leader
+	busyMargin        = 50 * time.Millisecond  // the servers are busy if a renewal takes this much more than twice the fastest
+	standbyPause      = 15 * time.Second       // between dials to an unreachable endpoint that no call needs
 	maxDialPause      = 500 * time.Millisecond // for an endpoint that a call needs
 	maxRebalancePause = 5 * time.Second        // to get another member from a load balancer
 )
@@ -35,10 +29,12 @@ func (cs *connections) pick() (*connection, error) {
 	return cs.connect(cs.current)
 }
 
-// chooseNext sets the current endpoint. The caller must hold cs.mu.
+// chooseNext sets the current endpoint. Ties go in order, starting at the current one. The caller must hold cs.mu.
 func (cs *connections) chooseNext() {
-	candidates := mapSlice(cs.endpoints, func(e *endpoint) candidate { return candidate{e.state(), e.failedAt} })
-	cs.current = cs.endpoints[choose(candidates, slices.Index(cs.endpoints, cs.current))]
+	i := slices.Index(cs.endpoints, cs.current)
+	cs.current = slices.MinFunc(slices.Concat(cs.endpoints[i:], cs.endpoints[:i]), func(a, b *endpoint) int {
+		return slices.Compare(rank(a.state(), a.failedAt), rank(b.state(), b.failedAt))
+	})
 }
 
 // markFailed moves an endpoint to the end of the round. The caller must hold cs.mu.
@@ -65,11 +61,9 @@ func (cs *connections) failOver(failed *connection, err *Error) (isNew bool) {
 	if cs.current.failedAt == 0 {
 		return true
 	}
-	if cs.current.state() == ready { // all connected servers have failed, so add the others
-		for _, other := range cs.endpoints {
-			if other.state() != ready {
-				cs.dialAhead(other)
-			}
+	for _, other := range cs.endpoints {
+		if cs.current.state() == ready && other.state() != ready { // all connected servers have failed, so add the others
+			cs.dialAhead(other)
 		}
 	}
 	// A lone endpoint may be a load balancer, which picks a member for each connection.
@@ -108,7 +102,7 @@ func (cs *connections) afterRenewal(took time.Duration) {
 	case current == nil, took > 2*cs.fastestRenewal+busyMargin:
 	case current.detour.Load() != nil:
 		current.detour.Load().startSearch()
-	case len(cs.endpoints) >= minStandbyEndpoints && len(cs.standbys()) < maxStandbys:
+	case len(cs.endpoints) > maxStandbys && len(cs.standbys()) < maxStandbys: // fewer endpoints are not a cluster that can fail over
 		cs.addStandby()
 	}
 }
@@ -123,8 +117,7 @@ func (cs *connections) standbys() []*endpoint {
 func (cs *connections) addStandby() {
 	for _, i := range rand.Perm(len(cs.endpoints)) {
 		e := cs.endpoints[i]
-		state := e.state()
-		if (state == idle || state == down) && time.Since(e.dials.last) >= standbyPause {
+		if state := e.state(); (state == idle || state == down) && time.Since(e.dials.last) >= standbyPause {
 			cs.dialAhead(e)
 			e.dials.last = time.Now()
 			return

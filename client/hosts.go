@@ -12,107 +12,72 @@ import (
 	"github.com/distlock/distlock/internal/clientnet"
 )
 
-// lookupGrace is how long a dial waits for a lookup if the host has addresses from an earlier one.
+// lookupGrace is how long a dial waits for a lookup if its endpoint has an address from an earlier one.
 const lookupGrace = 100 * time.Millisecond
 
-// host is a name that the client resolves itself, so that each address can be an endpoint. gRPC still gets
-// the name, for TLS and for a dialer among the dial options, which replaces all of this.
-type host struct {
-	name, port string
-
-	// Guarded by connections.mu.
-	addresses []clientnet.Address
-	err       error         // of the last lookup
-	pending   chan struct{} // closed when the lookup in progress ends; nil if there is none
-}
-
-// newHost returns nil unless a valid target has a host name.
-func newHost(target string) *host {
-	name, port, _ := net.SplitHostPort(target)
-	if _, err := netip.ParseAddr(name); err == nil || name == "" {
-		return nil
-	}
-	return &host{name: name, port: port}
-}
-
-// dial opens a TCP connection to an endpoint.
-func (cs *connections) dial(ctx context.Context, e *endpoint) (net.Conn, error) {
-	if e.host == nil {
+// dial opens a TCP connection to an endpoint. It resolves a name itself, so that each address can be an endpoint.
+// gRPC still gets the name, for TLS and for a dialer among the dial options, which replaces this function.
+func (cs *connections) dial(ctx context.Context, e *endpoint) (_ net.Conn, err error) {
+	name, port, _ := net.SplitHostPort(e.target)
+	if _, err := netip.ParseAddr(name); err == nil || name == "" || e.learned {
 		return cs.network.Dial(ctx, "tcp", e.target)
 	}
-	done, hasAddresses := cs.startLookup(e.host, e.target)
 	var enough <-chan time.Time
-	if hasAddresses {
+	cs.mu.Lock()
+	e.resolving = e.address.Primary == ""
+	if !e.resolving {
 		enough = time.After(lookupGrace)
 	}
-	select {
-	case <-done:
+	cs.mu.Unlock()
+	select { // the lookup may outlive this dial, because a slow name server would otherwise never respond in time
+	case result := <-cs.lookups.DoChan(e.target, func() (any, error) { return nil, cs.resolve(e.target, name, port) }):
+		err = result.Err
 	case <-enough:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	cs.mu.Lock()
-	addresses, address, err := e.host.addresses, e.address, e.host.err
+	address := e.address
+	e.resolving = false
 	cs.mu.Unlock()
-	if len(addresses) == 0 {
-		return nil, cmp.Or(err, ErrClosed)
+	if address.Primary == "" {
+		return nil, cmp.Or(err, errors.New("the DNS lookup returned no address"))
 	}
-	return cs.network.DialAddress(ctx, cmp.Or(address, addresses[0])) // a name may have fewer addresses than it once had
+	return cs.network.DialAddress(ctx, address)
 }
 
-// startLookup starts a lookup, unless one is in progress. It outlives the dial that needs it, because a
-// slow name server would otherwise never answer in time.
-func (cs *connections) startLookup(h *host, target string) (done <-chan struct{}, hasAddresses bool) {
+// resolve looks up a name, until Close at the latest, and gives each address an endpoint. The endpoints keep
+// their addresses if the name server has failed, but not if the name is gone.
+func (cs *connections) resolve(target, name, port string) error {
+	found, err := cs.network.Lookup(cs.ctx, name)
+	if failure, ok := errors.AsType[*net.DNSError](err); ok && !failure.IsNotFound {
+		return errors.New("the DNS lookup failed: " + failure.Err)
+	}
+	addresses := clientnet.Addresses(found, port)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if h.pending == nil && cs.ctx.Err() == nil {
-		h.pending = make(chan struct{})
-		cs.group.Go(func() {
-			found, err := cs.network.Lookup(cs.ctx, h.name)
-			cs.mu.Lock()
-			defer cs.mu.Unlock()
-			h.record(found, err)
-			cs.assignAddresses(h, target)
-			close(h.pending)
-			h.pending = nil
-		})
-	}
-	return h.pending, len(h.addresses) > 0
-}
-
-// record keeps the last addresses if the name server has failed, but not if the name is gone.
-func (h *host) record(found []net.IPAddr, err error) {
-	if failure, ok := errors.AsType[*net.DNSError](err); ok && !failure.IsNotFound {
-		h.err = errors.New("the DNS lookup failed: " + failure.Err)
-		return
-	}
-	h.addresses, h.err = clientnet.Addresses(found, h.port), err
-}
-
-// assignAddresses gives each of a host's addresses an endpoint. The caller must hold cs.mu.
-func (cs *connections) assignAddresses(h *host, target string) {
+	unused, spare := slices.Clone(addresses), []*endpoint(nil)
 	for _, e := range cs.endpoints {
-		if e.host == h && !slices.Contains(h.addresses, e.address) {
-			e.address = clientnet.Address{}
+		if i := slices.Index(unused, e.address); e.target == target && i >= 0 {
+			unused = slices.Delete(unused, i, i+1)
+		} else if e.target == target {
+			spare = append(spare, e)
 		}
 	}
-	find := func(address clientnet.Address) int {
-		return slices.IndexFunc(cs.endpoints, func(e *endpoint) bool { return e.host == h && e.address == address })
+	for len(spare) < len(unused) && len(cs.endpoints) < maxEndpoints {
+		e := &endpoint{target: target}
+		cs.endpoints, spare = append(cs.endpoints, e), append(spare, e)
 	}
-	for _, address := range h.addresses {
-		switch spare := find(clientnet.Address{}); {
-		case find(address) >= 0:
-		case spare >= 0:
-			cs.endpoints[spare].address = address
-		case len(cs.endpoints) < maxEndpoints:
-			cs.endpoints = append(cs.endpoints, &endpoint{target: target, host: h, address: address})
-		}
+	offered := slices.Concat(unused, addresses, []clientnet.Address{{}}) // a name may have fewer addresses than it once had
+	for i, e := range spare {
+		e.address = offered[min(i, len(unused))]
 	}
+	return err
 }
 
 // describeSilence says what a call has been waiting for. The caller must hold connections.mu.
 func (e *endpoint) describeSilence() string {
-	if h := e.host; h != nil && h.pending != nil && len(h.addresses) == 0 {
+	if e.resolving {
 		return "no response to the DNS lookup"
 	}
 	return noResponse

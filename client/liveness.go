@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"runtime"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,17 +15,16 @@ import (
 const (
 	minSilence, maxSilence = 250 * time.Millisecond, time.Second
 	// A slow server may be silent for patienceFactor times its last response time, up to maxPatience.
-	patienceFactor = 3
-	maxPatience    = 10 * time.Second
+	patienceFactor           = 3
+	maxPatience              = 10 * time.Second
+	maxLateTicks, lateMargin = 4, 50 * time.Millisecond // see awaitTick
 )
 
 // silenceTimeout is how long a server may be silent while a call waits. distlock run stops its command a quarter
 // of the TTL after a renewal was due, so an eighth leaves time for another server.
 func (cs *connections) silenceTimeout() time.Duration {
-	if ttl := time.Duration(cs.shortestTTL.Load()); ttl > 0 {
-		return min(max(ttl/8, minSilence), maxSilence)
-	}
-	return maxSilence
+	ttl := cmp.Or(time.Duration(cs.shortestTTL.Load()), time.Hour)
+	return min(max(ttl/8, minSilence), maxSilence)
 }
 
 // watchLiveness makes calls leave a silent server, until Close. A server may stop without closing its
@@ -36,10 +37,7 @@ func (cs *connections) watchLiveness() {
 			case <-cs.ctx.Done():
 			}
 		}
-		cs.mu.Lock()
-		conn := cs.current.conn
-		cs.mu.Unlock()
-		cs.watchConnection(conn)
+		cs.watchConnection(cs.silenceTimeout() / 4)
 	}
 }
 
@@ -50,21 +48,34 @@ func (cs *connections) beginCall() {
 	}
 }
 
-// watchConnection returns when the connection, which may be nil, makes progress or has been left. It counts
-// ticks instead of time, so that a pause of this process does not count against the server.
-func (cs *connections) watchConnection(conn *connection) {
-	tick := cs.silenceTimeout() / 4
+// watchConnection returns when the current connection makes progress or has been left.
+func (cs *connections) watchConnection(tick time.Duration) {
+	conn, _ := cs.snapshot()
 	if conn == nil {
 		sleep(cs.ctx, tick/4)
 		return
 	}
 	received, connected := conn.received.Load(), conn.isConnected()
-	for quiet := tick; sleep(cs.ctx, tick); quiet += tick {
+	for quiet := tick; cs.awaitTick(tick); quiet += tick {
 		progressed := conn.received.Load() != received || conn.isConnected() != connected
 		if progressed || cs.inFlight.Load() == 0 || !cs.handleSilence(conn, received, quiet, tick) {
 			return
 		}
 	}
+}
+
+// awaitTick sleeps for a tick, and again while it wakes up late, up to maxLateTicks times. In a process that is paused
+// or short of CPU, the response may have arrived and be waiting for its turn. It returns false after Close.
+func (cs *connections) awaitTick(tick time.Duration) bool {
+	for range maxLateTicks {
+		began := time.Now()
+		sleep(cs.ctx, tick)
+		runtime.Gosched() // Go runs timers ahead of the goroutines that read the network
+		if time.Since(began) < tick+lateMargin {
+			break
+		}
+	}
+	return cs.ctx.Err() == nil
 }
 
 // handleSilence takes the step that is due after a time without a response. It returns false
@@ -78,7 +89,7 @@ func (cs *connections) handleSilence(conn *connection, received uint64, quiet, t
 		return false
 	case conn.isConnected():
 		timeout = max(timeout, e.patience)
-	case cs.sawSilence: // much of the lease is used up, and the dial goes on anyway
+	case cs.sawSilence: // much of the lease is used up, and the dial continues in the background
 		timeout /= 2
 	}
 	if quiet >= timeout/2 {
@@ -134,12 +145,11 @@ func (cs *connections) probe(conn *connection) {
 // a load balancer may have led the handshake to it too. The caller must hold cs.mu.
 func (cs *connections) mayRedialSilent(e *endpoint) bool {
 	timeout := max(cs.silenceTimeout(), e.patience)
-	var wait time.Duration
-	switch {
-	case !cs.sawSilence:
-		wait = max(timeout/2, time.Duration(cs.shortestTTL.Load())/4)
-	case e.conn.received.Load() == 0:
-		wait = timeout / 2
+	wait := timeout / 2
+	if !cs.sawSilence {
+		wait = max(wait, time.Duration(cs.shortestTTL.Load())/4)
+	} else if e.conn.received.Load() > 0 {
+		wait = 0
 	}
 	if time.Since(e.conn.probedAt) < wait {
 		return false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -76,6 +77,24 @@ type batch struct {
 	waits    []*wait
 	requests []uint64 // the waits' request IDs when the batch was built
 	timeout  time.Duration
+
+	attempt atomic.Pointer[sentAttempt] // the latest; nil before the first
+}
+
+// sentAttempt is the connection of an attempt, and how much had arrived on it before.
+type sentAttempt struct {
+	conn     *connection
+	received uint64
+}
+
+func (b *batch) noteAttempt(conn *connection) {
+	b.attempt.Store(&sentAttempt{conn, conn.received.Load()})
+}
+
+// isStalledOn reports whether nothing has arrived on a connection since the batch was sent there.
+func (b *batch) isStalledOn(conn *connection) bool {
+	a := b.attempt.Load()
+	return a == nil || (a.conn == conn && conn.received.Load() == a.received)
 }
 
 // due ends the leases and locks that are past their deadline and warns about those at risk. It
@@ -83,6 +102,7 @@ type batch struct {
 func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) {
 	var sessions []*session
 	var waits []*wait
+	current, _ := r.conns.snapshot()
 	r.mu.Lock()
 	now := r.now()
 	warnings := r.handleAlarms(now)
@@ -114,8 +134,7 @@ func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) 
 		if s.stopped && len(s.tasks) > 0 {
 			continue
 		}
-		if nearlyDue(now, s.next, s.tried) {
-			s.tried, s.next = now, now+repeatAfter(s.ttl)
+		if s.startRenewal(now, current) {
 			sessions = append(sessions, s)
 		}
 		wakeAt = min(wakeAt, s.next)
@@ -147,6 +166,31 @@ func (r *renewal) due() (batches []*batch, follow []*Lock, pause time.Duration) 
 	return batches, follow, max(wakeAt-now, time.Millisecond)
 }
 
+// startRenewal reports whether to send a renewal now, and schedules the next. A repeat waits until something has arrived
+// since the pending renewal, such as the response to a probe. Otherwise it would only queue behind that renewal, at a
+// server or in a process that is short of CPU. The shortest TTLs cannot wait for a probe.
+func (s *session) startRenewal(now time.Duration, current *connection) bool {
+	if !nearlyDue(now, s.next, s.tried) {
+		return false
+	}
+	interval := repeatAfter(s.ttl)
+	if s.pending != nil && s.pending.isStalledOn(current) && interval > minSilence/2 {
+		s.next = now + interval/4
+		return false
+	}
+	s.tried, s.next = now, now+interval
+	return true
+}
+
+// renewalTimeout lets a renewal use all the time that the lease has left, so that no useful response is dropped. A
+// repeat gives up sooner, and so moves the client away from a server that responds to everything but renewals.
+func (s *session) renewalTimeout() time.Duration {
+	if s.pending != nil {
+		return s.ttl / 4
+	}
+	return s.ttl / 2
+}
+
 // makeBatches groups the due renewals into messages. Each message holds similar TTLs (scaled
 // TTLs for waits), because the shortest one determines the message's timeout. Leases that
 // are past half their TTL get a separate message, because the server responds to those only
@@ -155,26 +199,27 @@ func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []
 	var b *batch
 	var shortest time.Duration
 	var allLate bool
-	makeRoom := func(ttl time.Duration, late bool) {
+	makeRoom := func(ttl time.Duration, late bool, timeout time.Duration) {
 		if b == nil || ttl > 2*shortest || late != allLate || len(b.sessions)+len(b.waits) == maxKeepAlive {
 			shortest, allLate = ttl, late
-			b = &batch{timeout: min(maxAttempt, max(ttl/3, 20*time.Millisecond))}
+			b = &batch{timeout: maxAttempt}
 			list = append(list, b)
 		}
+		b.timeout = min(b.timeout, max(timeout, 20*time.Millisecond))
 	}
 	slices.SortFunc(sessions, func(a, b *session) int {
 		return cmp.Or(compareBool(a.pastHalfTTL(now), b.pastHalfTTL(now)), cmp.Compare(a.ttl, b.ttl), cmp.Compare(a.id, b.id))
 	})
 	for _, s := range sessions {
-		makeRoom(s.ttl, s.pastHalfTTL(now))
-		b.sessions = append(b.sessions, s)
+		makeRoom(s.ttl, s.pastHalfTTL(now), s.renewalTimeout())
+		b.sessions, s.pending = append(b.sessions, s), b
 	}
 	b = nil
 	slices.SortFunc(waits, func(a, b *wait) int {
 		return cmp.Or(compareBool(a.pastHalfTTL(now), b.pastHalfTTL(now)), cmp.Compare(a.scaledTTL(), b.scaledTTL()), cmp.Compare(a.request, b.request))
 	})
 	for _, w := range waits {
-		makeRoom(w.scaledTTL(), w.pastHalfTTL(now))
+		makeRoom(w.scaledTTL(), w.pastHalfTTL(now), w.scaledTTL()/3)
 		b.waits, b.requests = append(b.waits, w), append(b.requests, w.request)
 	}
 	return list
@@ -210,7 +255,7 @@ func (e *env) wallTime(t time.Duration) time.Time { return e.clock.Now().Add(t -
 
 // renew sends a batch once and applies the result.
 func (r *renewal) renew(b *batch) {
-	req, opts := &pb.KeepAliveRequest{RequestIds: b.requests, Recalls: true}, attemptOptions{timeout: b.timeout}
+	req, opts := &pb.KeepAliveRequest{RequestIds: b.requests, Recalls: true}, attemptOptions{timeout: b.timeout, onAttempt: b.noteAttempt}
 	r.mu.Lock()
 	r.lastBatch++
 	b.number = r.lastBatch
@@ -251,6 +296,9 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 	defer r.mu.Unlock()
 	now := r.now()
 	for i, s := range b.sessions {
+		if s.pending == b {
+			s.pending = nil
+		}
 		switch {
 		case s.ended, sent < s.sent: // a later renewal has succeeded
 		case err != nil:

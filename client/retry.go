@@ -55,7 +55,7 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 		if failure.err == errRetryAttempt {
 			continue
 		}
-		r.endpoints = cs.endpointCount() // the attempt may have looked up more
+		_, r.endpoints = cs.snapshot() // the attempt may have looked up more
 		if err := r.decide(failure); err != nil {
 			return err
 		}

@@ -19,11 +19,12 @@ import (
 // attemptOptions specifies the cluster that an attempt targets, and what ends the attempt
 // apart from its context.
 type attemptOptions struct {
-	timeout       time.Duration   // 0 for none
-	retry         <-chan struct{} // signals that no response will come and another attempt is needed; may be nil
-	minRetryDelay time.Duration   // retry is not signaled sooner than this
-	closing       context.Context // ends the attempt with ErrClosed; may be nil
-	cluster       *cluster        // the cluster that the operation's lease IDs and tokens belong to; nil for any
+	timeout       time.Duration     // 0 for none
+	retry         <-chan struct{}   // signals that no response will come and another attempt is needed; may be nil
+	minRetryDelay time.Duration     // retry is not signaled sooner than this
+	closing       context.Context   // ends the attempt with ErrClosed; may be nil
+	cluster       *cluster          // the cluster that the operation's lease IDs and tokens belong to; nil for any
+	onAttempt     func(*connection) // tryRound calls it before each attempt; may be nil
 }
 
 // unsentError wraps the error of an attempt that was never handed to a connection.

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
@@ -352,4 +353,75 @@ func TestCrowdedMemberLetsClientsMove(t *testing.T) {
 			t.Error("the member is still listening after the drain timeout")
 		}
 	})
+}
+
+// TestRenewalIsNotRepeatedBehindItself delays everything from the server for longer than the interval between repeats.
+func TestRenewalIsNotRepeatedBehindItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := clienttest.StartInBubble(t).Endpoint
+		network := nettest.Network{Listen: memnet.Listen, Dial: memnet.DialContext}.Faulty(t, server)
+		c, dials := countDials(t, network.Address(server))
+		acquire(t, c, "a", client.TTL(6*time.Second))
+		before := dials.operations.Load()
+		network.Hold(nettest.FromServer)
+		time.Sleep(2700 * time.Millisecond)
+		network.Mend()
+		if sent := dials.operations.Load() - before; sent != 1 {
+			t.Errorf("%d renewals, want 1", sent)
+		}
+	})
+}
+
+// TestSlowRenewalCounts delays each renewal until its lease has little time left.
+func TestSlowRenewalCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		delay := func(a *pb.Answer) {
+			if a.GetKeepAlive() != nil {
+				time.Sleep(2500 * time.Millisecond)
+			}
+		}
+		c := clienttest.StartInBubble(t).Client(t, client.WithClock(clockwork.NewRealClock()), (&tap{in: delay}).option())
+		lock := acquire(t, c, "a", client.TTL(6*time.Second))
+		time.Sleep(5500 * time.Millisecond)
+		if err := lock.Err(); err != nil {
+			t.Error(err)
+		}
+		c.Close()
+		time.Sleep(time.Minute) // for the delayed responses
+	})
+}
+
+// TestHolderLeavesServerThatIgnoresRenewals covers a server that responds to health checks, so that it is never silent.
+func TestHolderLeavesServerThatIgnoresRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		endpoints, _ := slowEndpoints(t, 2)
+		ignore := func(
+			ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			s, err := open(ctx, desc, cc, method, opts...)
+			if strings.HasSuffix(cc.Target(), endpoints[0]) {
+				s = withoutRenewals{s}
+			}
+			return s, err
+		}
+		c, err := newClient(endpoints, client.WithDialOptions(grpc.WithChainStreamInterceptor(ignore)), client.WithOnWarning(func(client.Warning) {}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		lock := acquire(t, c, "a", client.TTL(6*time.Second))
+		time.Sleep(10 * time.Second)
+		if err := lock.Err(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+type withoutRenewals struct{ grpc.ClientStream }
+
+func (s withoutRenewals) SendMsg(m any) error {
+	if m.(*pb.MultiplexRequest).GetOperations()[0].GetKeepAlive() != nil {
+		return nil
+	}
+	return s.ClientStream.SendMsg(m)
 }

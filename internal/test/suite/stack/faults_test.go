@@ -247,7 +247,7 @@ func (w *world) transferTo(name string) {
 	})
 }
 
-// replacing is the state of the replacement of a member. There is at most one at a time.
+// replacing tracks a member replacement. At most one runs at a time.
 type replacing struct {
 	old, joining, leaving string
 	count                 int

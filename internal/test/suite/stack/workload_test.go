@@ -241,7 +241,7 @@ type watcher struct {
 	token atomic.Uint64 // of the last grant that it has seen
 }
 
-// watch checks that a watcher sees every grant, in order, unless it is told that it has missed some.
+// watch checks that a watcher sees every grant in order, unless the server reports a gap.
 func (w *world) watch(x *watcher) {
 	var next, previous uint64 // the next revision, and the previous token
 	for ok := true; ok; ok = sleep(w.ctx, 100*time.Millisecond) {
