@@ -44,7 +44,7 @@ func (w *world) wantRenewalsOnTime(u user, faults func()) {
 	w.advance(ttl)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if late := g.longest[ttl] - ttl/3; late > 50*time.Millisecond {
+	if late := g.longest[ttl] - ttl/3; late > 20*time.Millisecond {
 		w.failf("a renewal was %v late", late)
 	}
 }
@@ -130,6 +130,12 @@ func TestRedirectDialsOnlyTheLeader(t *testing.T) {
 
 // TestElectionGapIsBridged makes a renewal due just before the members elect the next leader.
 func TestElectionGapIsBridged(t *testing.T) {
+	for range 5 { // the length of an election is random
+		bridgeElectionGap(t)
+	}
+}
+
+func bridgeElectionGap(t *testing.T) {
 	playScript(t, 3, func(w *world, leader string, followers []string) {
 		u := w.connectInOrder(leader, followers[0], followers[1])
 		lock, err := u.Acquire(w.ctx, "a", client.TTL(30*time.Second))
