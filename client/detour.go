@@ -33,9 +33,8 @@ type detour struct {
 	searches    backoff // guarded by connections.mu
 }
 
-// handleRedirect reroutes the next attempt if err is a follower's rejection of an operation on the stream.
-// It returns the error for the attempt.
-func (c *connection) handleRedirect(err error) error {
+// handleRedirect returns the error for an attempt on the stream. If a follower has rejected it, the next attempt is rerouted.
+func (c *connection) handleRedirect(op *pb.Operation, err error) error {
 	e, cs := *toError(err), c.pool
 	if e.Reason != reason.NotLeader || e.Leader == "" {
 		return err
@@ -44,6 +43,9 @@ func (c *connection) handleRedirect(err error) error {
 	defer cs.mu.Unlock()
 	if cs.current.conn == c {
 		cs.redirect(c, e.Leader)
+	}
+	if op.GetKeepAlive() != nil { // it is alive, and after a failover it may be forwarding thousands of renewals
+		c.endpoint.patience = min(time.Duration(cs.shortestTTL.Load())/3, maxPatience)
 	}
 	e.rerouted = true
 	return &e

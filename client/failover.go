@@ -40,8 +40,7 @@ func (cs *connections) chooseNext() {
 // markFailed moves an endpoint to the end of the round. The caller must hold cs.mu.
 func (cs *connections) markFailed(e *endpoint) { e.failedAt = cs.failures.Add(1) }
 
-// failOver handles the failure of an attempt. It reports whether the next attempt goes somewhere
-// new, and so needs no pause.
+// failOver handles the failure of an attempt. It reports whether the next attempt goes somewhere new, and so needs no pause.
 func (cs *connections) failOver(failed *connection, err *Error) (isNew bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

@@ -77,7 +77,7 @@ func (c *connection) send(ctx context.Context, op *pb.Operation, opts attemptOpt
 	case code == codes.ResourceExhausted && renewsOrReleases(op): // the server has no room for a stream
 		return c.sendUnary(ctx, op, opts)
 	}
-	return nil, c.handleRedirect(err)
+	return nil, c.handleRedirect(op, err)
 }
 
 // renewsOrReleases reports whether a server accepts an operation as a unary call even at its limits.

@@ -119,6 +119,22 @@ func TestRenewalIsForwardedBeforeLeaderIsDialed(t *testing.T) {
 	})
 }
 
+// TestSlowForwardingIsNotRepeated imitates a follower that thousands of holders have turned to.
+func TestSlowForwardingIsNotRepeated(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, followers []string) {
+		u := w.connectInOrder(leader)
+		u.forwardDelay = 1500 * time.Millisecond
+		if _, err := u.Acquire(w.ctx, "a", client.TTL(12*time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		w.transferAndWait(followers[0])
+		w.advance(6 * time.Second)
+		if n := u.forwarded.Load(); n != 1 {
+			w.failf("%d forwarded renewals, want 1", n)
+		}
+	})
+}
+
 func TestRedirectDialsOnlyTheLeader(t *testing.T) {
 	playScript(t, 3, func(w *world, leader string, followers []string) {
 		u := w.connectInOrder(followers[0], followers[1], leader)
