@@ -81,6 +81,10 @@ func (w *stallWatch) checkLeadership() {
 	}
 }
 
+// catchUpWait is how long a hung leader stays because a voter lags. Renewals would pause while the
+// successor catches it up, but this node may be unable to reach it.
+const catchUpWait = 10 * time.Second
+
 // canTakeOver reports whether a successor and the voters that it reaches make a majority with working
 // disks. This node's own view would not do: they must hold an election and commit entries without it.
 func (w *stallWatch) canTakeOver(successor raft.Server) bool {
@@ -89,7 +93,11 @@ func (w *stallWatch) canTakeOver(successor raft.Server) bool {
 		about, err := w.awaitSync(peer.EndpointOf(successor), peer.EndpointOf(s))
 		return s.ID, about, err
 	})
-	working := rankSuccessors(others, answers, 0, w.caughtUpIndex()) // a voter that is cut off from this node may be in any term
+	minIndex := w.caughtUpIndex()
+	if w.disk.Writing() > catchUpWait {
+		minIndex = 0
+	}
+	working := rankSuccessors(others, answers, 0, minIndex) // a voter that is cut off from this node may be in any term
 	return len(working) >= w.quorum() && contains(working, successor.ID)
 }
 

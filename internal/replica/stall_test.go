@@ -140,6 +140,24 @@ func TestHungLeaderJudgesByItsSuccessorsLinks(t *testing.T) {
 			s.awaitCommit(5*time.Second, old)
 		})
 	})
+	t.Run("the leader's link, since long ago", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			old := s.leader()
+			s.net.set(true, bothDirections(old.nodeID, s.others(old)[0])...)
+			for range maxLagEntries + 100 {
+				if err := commit(old); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.hang(old)
+			time.Sleep(catchUpWait / 2)
+			if old.stalled.Load() {
+				t.Error("the leader has stepped down at once for a majority that lags")
+			}
+			s.awaitCommit(catchUpWait, old)
+		})
+	})
 	t.Run("the followers' link", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newDiskScene(t, 3)
