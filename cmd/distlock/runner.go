@@ -246,8 +246,8 @@ func impendingLoss(lock *client.Lock) *client.LostError {
 
 func (r *runner) exit(result supervise.Result) error {
 	switch {
-	case result.GuardDied:
-		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: errors.New("the command was killed because its guard process was killed")}
+	case result.WatchdogDied:
+		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: errors.New("the command was killed because its watchdog process was killed")}
 	case result.Code != 0:
 		return &cmdline.ExitError{Code: result.Code, Signal: result.Signal}
 	}

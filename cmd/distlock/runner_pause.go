@@ -15,8 +15,8 @@ import (
 	"github.com/distlock/distlock/internal/supervise"
 )
 
-// With --max-pause, the guard process pauses the command before the deadline, and the lock is in doubt
-// after it. The guard's limit therefore passes first.
+// With --max-pause, the watchdog process pauses the command before the deadline, and the lock is in doubt
+// after it. The watchdog's limit therefore passes first.
 
 // pauseLimit returns how long the command may be paused if renewals fail now. A lock that is about to
 // end for another reason gets no pause, so that its command can still shut down in order.

@@ -21,42 +21,42 @@ func setDefault(syscall.Signal) {}
 
 // signal signals the command's group. It first waits up to a second for the command's process to
 // exec, because until then Go's handlers would discard the signal or print a stack trace.
-func (g *guard) signal(sig syscall.Signal) {
+func (w *watchdog) signal(sig syscall.Signal) {
 	for {
-		if _, err := unix.Poll([]unix.PollFd{{Fd: int32(g.begin), Events: unix.POLLIN}}, 1000); err != unix.EINTR {
+		if _, err := unix.Poll([]unix.PollFd{{Fd: int32(w.begin), Events: unix.POLLIN}}, 1000); err != unix.EINTR {
 			break
 		}
 	}
-	syscall.Kill(-g.group, sig)
+	syscall.Kill(-w.group, sig)
 }
 
 // terminate sends SIGTERM. On a terminal, it leaves a suspended command stopped until SIGKILL,
 // because a resumed shell would take over the terminal.
-func (g *guard) terminate() {
-	syscall.Kill(-g.group, syscall.SIGTERM)
+func (w *watchdog) terminate() {
+	syscall.Kill(-w.group, syscall.SIGTERM)
 	if !onTerminal() {
-		syscall.Kill(-g.group, syscall.SIGCONT)
+		syscall.Kill(-w.group, syscall.SIGCONT)
 	}
 }
 
-func (*guard) commandContinued() {}
+func (*watchdog) commandContinued() {}
 
-func (g *guard) hasDescendants() bool { return syscall.Kill(-g.group, 0) == nil }
+func (w *watchdog) hasDescendants() bool { return syscall.Kill(-w.group, 0) == nil }
 
-func (g *guard) descendants() []process { return groupMembers(g.group) }
+func (w *watchdog) descendants() []process { return groupMembers(w.group) }
 
-func (g *guard) sweep() (done bool, left []string, slow string, pause time.Duration) {
-	err := syscall.Kill(-g.group, syscall.SIGKILL)
-	if err == syscall.ESRCH && !g.exited { // the command has joined another group
-		err = syscall.Kill(g.pid, syscall.SIGKILL)
+func (w *watchdog) sweep() (done bool, left []string, slow string, pause time.Duration) {
+	err := syscall.Kill(-w.group, syscall.SIGKILL)
+	if err == syscall.ESRCH && !w.exited { // the command has joined another group
+		err = syscall.Kill(w.pid, syscall.SIGKILL)
 		if err == syscall.ESRCH { // it is a zombie, which the next pass finds reaped
 			err = nil
 		}
 	}
-	return g.sweeper.judge(g.group, err, g.remaining() <= 0)
+	return w.sweeper.judge(w.group, err, w.remaining() <= 0)
 }
 
-// sweep runs one pass for a killed guard.
+// sweep runs one pass for a killed watchdog.
 func (p *Process) sweep(c *sweeper) (done bool, left []string, slow string, pause time.Duration) {
 	if p.pid == 0 { // the command waits for this process to learn its PID, so it never ran
 		return true, nil, "", 0

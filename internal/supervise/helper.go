@@ -14,16 +14,16 @@ import (
 
 // The first argument selects which helper to run.
 const (
-	guardCommand = "__guard"
-	beginCommand = "__begin" // the command's process before it execs
+	watchdogCommand = "__guard" // nested runs of different releases recognize each other by it
+	beginCommand    = "__begin" // the command's process before it execs
 )
 
 // init turns this process into a helper if it was started as one. Doing that here saves the several
 // milliseconds that the lock client's packages take to initialize.
 func init() {
 	switch {
-	case len(os.Args) > 1 && os.Args[1] == guardCommand:
-		os.Exit(guardMain(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == watchdogCommand:
+		os.Exit(watchdogMain(os.Args[2:]))
 	case len(os.Args) > 1 && os.Args[1] == beginCommand:
 		os.Exit(beginMain(os.Args[2:]))
 	}

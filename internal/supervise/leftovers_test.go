@@ -14,7 +14,7 @@ import (
 // TestRunWithLeftovers checks what ends the wait for the descendants of a command that has exited. A test
 // that lingers for an hour times out if nothing else does.
 func TestRunWithLeftovers(t *testing.T) {
-	// The subshell runs its argument once the guard has reaped the command.
+	// The subshell runs its argument once the watchdog has reaped the command.
 	afterExit := func(script string) string {
 		return `(while kill -0 $$ 2>/dev/null; do sleep 0.01; done; ` + script + `) & exit 3`
 	}

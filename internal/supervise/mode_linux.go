@@ -21,8 +21,8 @@ type control struct {
 	witness       witness
 	wasForeground bool // this process was in the terminal's foreground when the command started
 
-	guardMu sync.Mutex
-	guard   int // the guard's pidfd, or -1
+	watchdogMu sync.Mutex
+	watchdog   int // the watchdog's pidfd, or -1
 }
 
 func (c *control) init() error {
@@ -32,7 +32,7 @@ func (c *control) init() error {
 	if err := adoptOrphans(); err != nil {
 		return fmt.Errorf("cannot become a subreaper: %w", err)
 	}
-	c.witness.group, c.guard = syscall.Getpgrp(), -1
+	c.witness.group, c.watchdog = syscall.Getpgrp(), -1
 	return nil
 }
 
@@ -70,27 +70,27 @@ func (c *control) noteChild(e childStatus) {
 	}
 }
 
-func (c *control) startGuard(argv, env []string) error {
-	c.closeGuard() // left over from an earlier attempt
-	_, err := startSelf(argv, env, stdio, &syscall.SysProcAttr{Setpgid: true, PidFD: &c.guard})
+func (c *control) startWatchdog(argv, env []string) error {
+	c.closeWatchdog() // left over from an earlier attempt
+	_, err := startSelf(argv, env, stdio, &syscall.SysProcAttr{Setpgid: true, PidFD: &c.watchdog})
 	return err
 }
 
-func (c *control) killGuard() {
-	c.guardMu.Lock()
-	defer c.guardMu.Unlock()
-	unix.PidfdSendSignal(c.guard, syscall.SIGKILL, nil, 0)
+func (c *control) killWatchdog() {
+	c.watchdogMu.Lock()
+	defer c.watchdogMu.Unlock()
+	unix.PidfdSendSignal(c.watchdog, syscall.SIGKILL, nil, 0)
 }
 
-func (c *control) closeGuard() {
-	c.guardMu.Lock()
-	defer c.guardMu.Unlock()
-	unix.Close(c.guard)
-	c.guard = -1
+func (c *control) closeWatchdog() {
+	c.watchdogMu.Lock()
+	defer c.watchdogMu.Unlock()
+	unix.Close(c.watchdog)
+	c.watchdog = -1
 }
 
-func (c *control) guardExited() {
-	c.closeGuard()
+func (c *control) watchdogExited() {
+	c.closeWatchdog()
 	c.witness.close()
 }
 
@@ -112,7 +112,7 @@ func (p *Process) commandStopped(sig syscall.Signal) {
 }
 
 // shellCanResume reports whether a shell could resume this process's group. If not, Ctrl-Z should
-// do nothing, but the kernel still stops the command, because its parent, the guard, is outside
+// do nothing, but the kernel still stops the command, because its parent, the watchdog, is outside
 // the group.
 func shellCanResume() bool {
 	group := syscall.Getpgrp()
@@ -152,7 +152,7 @@ func (p *Process) restoreTerminal() {
 	}
 }
 
-// sweep runs one pass for a killed guard. The kernel has killed the command, and this process has
+// sweep runs one pass for a killed watchdog. The kernel has killed the command, and this process has
 // inherited the command's descendants.
 func (p *Process) sweep(c *sweeper) (done bool, left []string, slow string, pause time.Duration) {
 	_, none := reap()
@@ -161,30 +161,30 @@ func (p *Process) sweep(c *sweeper) (done bool, left []string, slow string, paus
 
 func commandAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-func (g *guard) signal(sig syscall.Signal) {
-	signalAll(sig, func(p process) bool { return p.group == g.group || p.pid == g.pid })
+func (w *watchdog) signal(sig syscall.Signal) {
+	signalAll(sig, func(p process) bool { return p.group == w.group || p.pid == w.pid })
 }
 
-func (g *guard) terminate() {
+func (w *watchdog) terminate() {
 	signalAll(syscall.SIGTERM, nil)
 	// Leave a command that is suspended on a terminal stopped until SIGKILL, because a
 	// resumed shell would take over the terminal.
-	if command, _ := readProcess(g.pid); !command.stopped || !onTerminal() {
+	if command, _ := readProcess(w.pid); !command.stopped || !onTerminal() {
 		signalAll(syscall.SIGCONT, nil)
 	}
 }
 
 // commandContinued resumes the supervisor, which stopped along with the command.
-func (g *guard) commandContinued() {
-	if s, ok := readProcess(os.Getppid()); ok && s.stopped && !g.sentTerm && !g.supervisorGone {
+func (w *watchdog) commandContinued() {
+	if s, ok := readProcess(os.Getppid()); ok && s.stopped && !w.sentTerm && !w.supervisorGone {
 		syscall.Kill(s.pid, syscall.SIGCONT)
 	}
 }
 
-func (g *guard) hasDescendants() bool { return !g.childless }
+func (w *watchdog) hasDescendants() bool { return !w.childless }
 
-func (*guard) descendants() []process { return descendants() }
+func (*watchdog) descendants() []process { return descendants() }
 
-func (g *guard) sweep() (done bool, left []string, slow string, pause time.Duration) {
-	return g.sweeper.pass(g.childless, g.remaining() <= 0)
+func (w *watchdog) sweep() (done bool, left []string, slow string, pause time.Duration) {
+	return w.sweeper.pass(w.childless, w.remaining() <= 0)
 }

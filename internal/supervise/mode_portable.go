@@ -18,7 +18,7 @@ import (
 // to the command from the start. Any other run, such as one in a script or a pipeline, leaves it to
 // its own group until the command is stopped for using it, so that Ctrl-C reaches that whole group.
 type control struct {
-	guard atomic.Int64 // the guard's PID, or 0
+	watchdog atomic.Int64 // the watchdog's PID, or 0
 
 	mu         sync.Mutex
 	group      int  // the command's process group, or 0 if the command is not running
@@ -46,19 +46,19 @@ func (*control) prepare() (group int, err error) { return 0, nil }
 
 func (*control) noteChild(childStatus) {}
 
-func (c *control) startGuard(argv, env []string) error {
+func (c *control) startWatchdog(argv, env []string) error {
 	pid, err := startSelf(argv, env, stdio, &syscall.SysProcAttr{Setpgid: true})
-	c.guard.Store(int64(pid))
+	c.watchdog.Store(int64(pid))
 	return err
 }
 
-func (c *control) killGuard() {
-	if pid := c.guard.Load(); pid != 0 {
+func (c *control) killWatchdog() {
+	if pid := c.watchdog.Load(); pid != 0 {
 		syscall.Kill(int(pid), syscall.SIGKILL)
 	}
 }
 
-func (c *control) guardExited() { c.guard.Store(0) }
+func (c *control) watchdogExited() { c.watchdog.Store(0) }
 
 // handleStops forwards Ctrl-Z, and lets this process use the terminal from the background.
 func (s *Supervisor) handleStops() {

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// With Command.MaxPause, the guard stops the command and its descendants instead of terminating them, and
-// continues them once the deadline is far enough away again. A fork can outrun SIGSTOP, so the guard makes
+// With Command.MaxPause, the watchdog stops the command and its descendants instead of terminating them, and
+// continues them once the deadline is far enough away again. A fork can outrun SIGSTOP, so the watchdog makes
 // passes until one finds nothing that runs and nothing new. It then keeps polling, because anybody can send SIGCONT.
 
 const (
 	// pausePoll is the shortest time between two checks that everything is still stopped.
 	pausePoll = 20 * time.Millisecond
-	// minStopPasses gives processes a chance to stop even if the guard itself was late.
+	// minStopPasses gives processes a chance to stop even if the watchdog itself was late.
 	minStopPasses = 20
 )
 
@@ -35,8 +35,8 @@ type member struct {
 	state runState
 	// A process that has not fully stopped is stopping if SIGSTOP is pending, or has stopped one of its threads. SIGCONT undoes both.
 	isStopping bool
-	// A nested run's guard keeps running, and pauses its own descendants when asked to. Only it knows whether they may continue.
-	isGuard, isUnderGuard bool
+	// A nested run's watchdog keeps running, and pauses its own descendants when asked to. Only it knows whether they may continue.
+	isWatchdog, isUnderWatchdog bool
 }
 
 // isHeld reports whether SIGSTOP has taken effect, or is certain to.
@@ -50,7 +50,7 @@ func (m member) continuedSince(before member) bool {
 	return before.isStopping && !m.isHeld()
 }
 
-// pause is the guard's state from the first SIGSTOP until the command continues.
+// pause is the watchdog's state from the first SIGSTOP until the command continues.
 type pause struct {
 	until      time.Duration  // when the command is killed; see bootNow
 	last       map[int]member // by PID, as the last pass found them
@@ -63,60 +63,60 @@ type pause struct {
 
 // canPause reports whether the command may be paused instead of terminated. A suspended command is not,
 // because the shell would continue it.
-func (g *guard) canPause() bool {
-	if g.maxPause == 0 || !g.started || g.sentTerm {
+func (w *watchdog) canPause() bool {
+	if w.maxPause == 0 || !w.started || w.sentTerm {
 		return false
 	}
-	return !g.isCommandStopped()
+	return !w.isCommandStopped()
 }
 
 // beginPause begins a pause, unless one has begun. It signals at once, because forks make each further walk longer.
-func (g *guard) beginPause() {
-	if g.pause != nil {
+func (w *watchdog) beginPause() {
+	if w.pause != nil {
 		return
 	}
-	g.pause = &pause{until: math.MaxInt64, wasStopped: map[int]bool{}}
-	if g.maxPause > 0 { // otherwise the supervisor decides, once the enclosing run has continued it
-		g.pause.until = bootNow() + g.maxPause
+	w.pause = &pause{until: math.MaxInt64, wasStopped: map[int]bool{}}
+	if w.maxPause > 0 { // otherwise the supervisor decides, once the enclosing run has continued it
+		w.pause.until = bootNow() + w.maxPause
 	}
-	members := g.members()
+	members := w.members()
 	for _, m := range members {
-		g.pause.wasStopped[m.pid] = m.stopped
+		w.pause.wasStopped[m.pid] = m.stopped
 	}
-	g.signalMembers(members, stopSignal)
+	w.signalMembers(members, stopSignal)
 }
 
 // checkPause makes one pass, and then continues or kills the command if it is time to.
-func (g *guard) checkPause() {
-	z := g.pause
+func (w *watchdog) checkPause() {
+	z := w.pause
 	began := bootNow()
-	isQuiet, wasContinued := g.stopMembers()
+	isQuiet, wasContinued := w.stopMembers()
 	if isQuiet && !z.isComplete {
 		z.isComplete = true
-		g.send("paused\n")
+		w.send("paused\n")
 	}
 	z.passes++
 	z.nextPass = max(pauseAfter(z.passes), time.Millisecond)
 	if z.isComplete {
 		z.nextPass = max(pausePoll, min(10*(bootNow()-began), time.Second))
 	}
-	isTooLate := untilKill(g.remaining(), g.ttl) <= 0 && z.passes > minStopPasses
+	isTooLate := untilKill(w.remaining(), w.ttl) <= 0 && z.passes > minStopPasses
 	switch {
 	case wasContinued:
-		g.failPause(PauseContinued)
+		w.failPause(PauseContinued)
 	case bootNow() >= z.until:
-		g.failPause(PauseTimedOut)
-	case untilTerm(g.remaining(), g.ttl) > 0 && !z.isEnclosed:
-		g.resume()
+		w.failPause(PauseTimedOut)
+	case untilTerm(w.remaining(), w.ttl) > 0 && !z.isEnclosed:
+		w.resume()
 	case !z.isComplete && isTooLate:
-		g.failPause(PauseIncomplete)
+		w.failPause(PauseIncomplete)
 	}
 }
 
 // stopMembers sends SIGSTOP to the descendants that have not stopped. isQuiet reports that none of them runs,
 // and that none has changed since the last pass, so none can have a child that this pass missed.
-func (g *guard) stopMembers() (isQuiet, wasContinued bool) {
-	z, members := g.pause, g.members()
+func (w *watchdog) stopMembers() (isQuiet, wasContinued bool) {
+	z, members := w.pause, w.members()
 	found := make(map[int]member, len(members))
 	isQuiet = z.passes > 0
 	allHeld := true
@@ -126,14 +126,14 @@ func (g *guard) stopMembers() (isQuiet, wasContinued bool) {
 		if m.state == running || m.state != before.state {
 			isQuiet = false
 		}
-		if z.isComplete && m.continuedSince(before) && !m.isUnderGuard {
+		if z.isComplete && m.continuedSince(before) && !m.isUnderWatchdog {
 			wasContinued = true
 		}
 		allHeld = allHeld && m.isHeld()
 	}
 	z.last = found
 	if !isQuiet || !allHeld {
-		g.signalMembers(members, stopSignal)
+		w.signalMembers(members, stopSignal)
 	}
 	return isQuiet, wasContinued
 }
@@ -141,8 +141,8 @@ func (g *guard) stopMembers() (isQuiet, wasContinued bool) {
 // stopSignal returns the signal that pauses a member, or 0 if it needs none.
 func stopSignal(m member) syscall.Signal {
 	switch {
-	case m.isUnderGuard:
-	case m.isGuard:
+	case m.isUnderWatchdog:
+	case m.isWatchdog:
 		return pauseSignal
 	case m.state != stopped:
 		return syscall.SIGSTOP
@@ -151,44 +151,44 @@ func stopSignal(m member) syscall.Signal {
 }
 
 // resume ends the pause. Children continue first, so that no parent sees them stopped.
-func (g *guard) resume() {
-	members := g.members()
+func (w *watchdog) resume() {
+	members := w.members()
 	slices.Reverse(members)
-	g.signalMembers(members, func(m member) syscall.Signal {
+	w.signalMembers(members, func(m member) syscall.Signal {
 		switch {
-		case m.isUnderGuard, g.pause.wasStopped[m.pid]:
+		case m.isUnderWatchdog, w.pause.wasStopped[m.pid]:
 			return 0
-		case m.isGuard:
+		case m.isWatchdog:
 			return resumeSignal
 		}
 		return syscall.SIGCONT
 	})
-	if g.pause.isComplete {
-		g.send("resumed\n")
+	if w.pause.isComplete {
+		w.send("resumed\n")
 	}
-	g.pause = nil
+	w.pause = nil
 }
 
-func (g *guard) failPause(why PauseFailure) {
-	g.send("pause-failed %d\n", why)
-	g.kill()
+func (w *watchdog) failPause(why PauseFailure) {
+	w.send("pause-failed %d\n", why)
+	w.kill()
 }
 
 // killPaused kills children first, because the kernel continues a stopped process group when it is orphaned.
-func (g *guard) killPaused() {
-	members := g.members()
+func (w *watchdog) killPaused() {
+	members := w.members()
 	slices.Reverse(members)
-	g.signalMembers(members, func(member) syscall.Signal { return syscall.SIGKILL })
+	w.signalMembers(members, func(member) syscall.Signal { return syscall.SIGKILL })
 }
 
-// requirePause runs in the supervisor. It kills the command if the guard has not paused it by the deadline. It
-// looks twice, because this process may have been stopped with the guard's message unread.
+// requirePause runs in the supervisor. It kills the command if the watchdog has not paused it by the deadline. It
+// looks twice, because this process may have been stopped with the watchdog's message unread.
 func (p *Process) requirePause() {
 	for wasOverdue := false; ; {
 		select {
 		case <-p.done:
 			return
-		case <-p.clock.After(p.command.Left() + guardGrace):
+		case <-p.clock.After(p.command.Left() + watchdogGrace):
 		}
 		isOverdue := p.command.Left() <= 0 && !p.isPaused.Load()
 		if isOverdue && wasOverdue {

@@ -13,46 +13,46 @@ import (
 	"syscall"
 )
 
-// A guard sends these real-time signals to the guards of nested runs.
+// A watchdog sends these real-time signals to the watchdogs of nested runs.
 const (
 	pauseSignal  = syscall.Signal(40)
 	resumeSignal = syscall.Signal(41)
 )
 
-// notifyEnclosing relays the requests of an enclosing run's guard.
+// notifyEnclosing relays the requests of an enclosing run's watchdog.
 func notifyEnclosing(to chan<- os.Signal) { signal.Notify(to, pauseSignal, resumeSignal) }
 
 func (*Process) commandPaused() {}
 
-func (g *guard) isCommandStopped() bool {
-	p, _ := readProcess(g.pid)
+func (w *watchdog) isCommandStopped() bool {
+	p, _ := readProcess(w.pid)
 	return p.stopped
 }
 
 // members returns the descendants, parents first. It includes zombies, because a new one may have left a child.
-func (*guard) members() []member {
+func (*watchdog) members() []member {
 	var members []member
-	guarded := map[int]bool{} // by PID: a nested guard, or under one
+	watched := map[int]bool{} // by PID: a nested watchdog, or under one
 	for _, p := range descendantsAndZombies() {
-		m := member{process: p, state: stopped, isGuard: p.runsGuard(), isUnderGuard: guarded[p.parent]}
-		if !m.isGuard {
+		m := member{process: p, state: stopped, isWatchdog: p.runsWatchdog(), isUnderWatchdog: watched[p.parent]}
+		if !m.isWatchdog {
 			m.state = p.runState()
 			m.isStopping = m.state != stopped && p.isStopping()
 		}
-		guarded[p.pid] = m.isGuard || m.isUnderGuard
+		watched[p.pid] = m.isWatchdog || m.isUnderWatchdog
 		members = append(members, m)
 	}
 	return members
 }
 
-// runsGuard checks the name first, because reading the arguments of a process that is stuck in the kernel can block.
-func (p process) runsGuard() bool {
+// runsWatchdog checks the name first, because reading the arguments of a process that is stuck in the kernel can block.
+func (p process) runsWatchdog() bool {
 	if p.name != "exe" { // see startSelf
 		return false
 	}
 	text, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")
 	args := strings.Split(string(text), "\x00")
-	return len(args) > 1 && args[1] == guardCommand
+	return len(args) > 1 && args[1] == watchdogCommand
 }
 
 // threadStates returns the state letter of each thread, as in proc_pid_stat(5), with '?' for one that cannot be read.
@@ -97,7 +97,7 @@ func (p process) isStopping() bool {
 }
 
 // signalMembers sends each member the signal that choose returns, unless that is 0.
-func (*guard) signalMembers(members []member, choose func(member) syscall.Signal) {
+func (*watchdog) signalMembers(members []member, choose func(member) syscall.Signal) {
 	family := make([]process, len(members))
 	for i, m := range members {
 		family[i] = m.process

@@ -19,12 +19,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pausedScript is a shell script under an in-process guard whose deadline is so near that it pauses at once.
+// pausedScript is a shell script under an in-process watchdog whose deadline is so near that it pauses at once.
 type pausedScript struct {
 	*testing.T
 	dir      string
 	output   *bufio.Scanner // the script's
-	messages *bufio.Scanner // the guard's
+	messages *bufio.Scanner // the watchdog's
 	commands *os.File
 	pid      int // the first line of the script's output
 }
@@ -33,7 +33,7 @@ type pausedScript struct {
 // would then send it SIGHUP and SIGCONT whenever another test's supervised command exits.
 var ownGroup = &syscall.SysProcAttr{Setpgid: true}
 
-// pauseScript starts the guard once the script has printed a PID.
+// pauseScript starts the watchdog once the script has printed a PID.
 func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScript {
 	t.Helper()
 	if err := adoptOrphans(); err != nil {
@@ -48,10 +48,10 @@ func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScr
 	s.messages = bufio.NewScanner(os.NewFile(uintptr(ours[0]), ""))
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
-	g := &guard{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: maxPause, started: true, from: pipe(theirs[0])}
-	g.to = os.NewFile(uintptr(theirs[1]), "")
+	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: maxPause, started: true, from: pipe(theirs[0])}
+	w.to = os.NewFile(uintptr(theirs[1]), "")
 	attr := &syscall.ProcAttr{Dir: s.dir, Env: os.Environ(), Files: stdio, Sys: ownGroup}
-	if g.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr); err != nil {
+	if w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr); err != nil {
 		t.Fatal(err)
 	}
 	output.Scan()
@@ -61,7 +61,7 @@ func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScr
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		g.watch(exits)
+		w.watch(exits)
 	}()
 	t.Cleanup(func() {
 		s.send("kill 0")
@@ -85,21 +85,21 @@ func (s *pausedScript) expect(messages ...string) {
 			s.messages.Scan()
 		}
 		if got := s.messages.Text(); got != want {
-			s.Fatalf("the guard sent %q, want %q", got, want)
+			s.Fatalf("the watchdog sent %q, want %q", got, want)
 		}
 	}
 }
 
 func (s *pausedScript) expectNoneRunning() {
 	s.Helper()
-	for _, m := range new(guard).members() {
+	for _, m := range new(watchdog).members() {
 		if m.state == running && !m.isStopping { // a blocked process runs in the kernel before it stops
 			s.Fatalf("%s is running during the pause", m.process)
 		}
 	}
 }
 
-const killedByGuard = "exit 137 9 false true"
+const killedByWatchdog = "exit 137 9 false true"
 
 // TestPauseStopsEveryDescendant pauses processes that fork all the time, also in other sessions and as orphans.
 func TestPauseStopsEveryDescendant(t *testing.T) {
@@ -123,7 +123,7 @@ setsid sh -c "echo $stopped; until test -e go; do sleep 0.01; done; echo continu
 	}
 	s.send("signal %d", syscall.SIGCONT) // neither of these may continue the script
 	s.send("deadline %d", bootNow()+time.Hour/4)
-	for { // wait until the guard has read them
+	for { // wait until the watchdog has read them
 		if unread, _ := unix.IoctlGetInt(int(s.commands.Fd()), unix.TIOCINQ); unread == 0 {
 			break
 		}
@@ -135,7 +135,7 @@ setsid sh -c "echo $stopped; until test -e go; do sleep 0.01; done; echo continu
 		t.Errorf("the script printed %q, want it to continue", s.output.Text())
 	}
 	if p, _ := readProcess(s.pid); !p.stopped {
-		t.Error("the guard continued a process that was stopped before the pause")
+		t.Error("the watchdog continued a process that was stopped before the pause")
 	}
 }
 
@@ -145,7 +145,7 @@ func TestContinuedProcessEndsPause(t *testing.T) {
 	if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByGuard)
+	s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByWatchdog)
 }
 
 // blockedEnv makes the test binary leave an orphan that is blocked in the kernel, and print its PID.
@@ -193,7 +193,7 @@ func TestBlockedProcess(t *testing.T) {
 		if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByGuard)
+		s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByWatchdog)
 	})
 }
 
@@ -207,28 +207,28 @@ func TestBlockedProcessIsStoppedAgain(t *testing.T) {
 	parent := startChild(t, blockedEnv+"=1", "/bin/sh", "-c", script)
 	output.Scan()
 	killAndWait(parent)
-	g := &guard{}
+	w := &watchdog{}
 	defer func() {
-		g.kill()
+		w.kill()
 		for done := false; !done; {
-			g.reap()
-			done, _, _, _ = g.sweep()
+			w.reap()
+			done, _, _, _ = w.sweep()
 		}
 	}()
 	pid, err := strconv.Atoi(output.Text())
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.beginPause()
-	for isQuiet := false; !isQuiet; g.pause.passes++ {
-		isQuiet, _ = g.stopMembers()
+	w.beginPause()
+	for isQuiet := false; !isQuiet; w.pause.passes++ {
+		isQuiet, _ = w.stopMembers()
 	}
 	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	g.stopMembers()
+	w.stopMembers()
 	if orphan := (process{pid: pid}); !orphan.isStopping() {
-		t.Error("the guard did not repeat a SIGSTOP that was canceled")
+		t.Error("the watchdog did not repeat a SIGSTOP that was canceled")
 	}
 }
 
@@ -238,7 +238,7 @@ func TestPausedProcessesDieWithoutRunning(t *testing.T) {
 for i in $(seq 50); do sleep 1000 & done; wait' & wait`)
 	s.expect("paused")
 	s.send("kill 0")
-	s.expect(killedByGuard)
+	s.expect(killedByWatchdog)
 	if _, err := os.Stat(filepath.Join(s.dir, "ran")); err == nil {
 		t.Error("a paused process ran before it was killed")
 	}
@@ -246,7 +246,7 @@ for i in $(seq 50); do sleep 1000 & done; wait' & wait`)
 
 func TestPauseTimesOut(t *testing.T) {
 	s := pauseScript(t, time.Nanosecond, `echo $$; exec sleep 1000`)
-	s.expect(fmt.Sprint("pause-failed ", PauseTimedOut), killedByGuard)
+	s.expect(fmt.Sprint("pause-failed ", PauseTimedOut), killedByWatchdog)
 }
 
 // TestSuspendedCommandIsNotPaused checks that a command that a shell could continue is terminated as usual.
@@ -259,12 +259,12 @@ func TestSuspendedCommandIsNotPaused(t *testing.T) {
 	if _, err := syscall.Wait4(pid, nil, syscall.WUNTRACED, nil); err != nil {
 		t.Fatal(err)
 	}
-	if g := (&guard{maxPause: time.Hour, started: true, pid: pid}); g.canPause() {
+	if w := (&watchdog{maxPause: time.Hour, started: true, pid: pid}); w.canPause() {
 		t.Error("canPause = true, want false for a stopped command")
 	}
 }
 
-// TestSupervisorKillsUnpausedCommand covers a guard that has not paused the command by the deadline.
+// TestSupervisorKillsUnpausedCommand covers a watchdog that has not paused the command by the deadline.
 func TestSupervisorKillsUnpausedCommand(t *testing.T) {
 	_, p, _ := startProcessTree(t)
 	clock := clockwork.NewFakeClock()
@@ -274,7 +274,7 @@ func TestSupervisorKillsUnpausedCommand(t *testing.T) {
 		if err := clock.BlockUntilContext(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		clock.Advance(guardGrace)
+		clock.Advance(watchdogGrace)
 	}
 	if got, err := p.Wait(); err != nil || !got.Killed {
 		t.Errorf("Wait = %+v, %v; want a killed command", got, err)

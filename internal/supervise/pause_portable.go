@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// The guard of a nested run is outside the command's group, so it gets no requests.
+// The watchdog of a nested run is outside the command's group, so it gets no requests.
 const pauseSignal, resumeSignal = syscall.Signal(-1), syscall.Signal(-2)
 
 func notifyEnclosing(chan<- os.Signal) {}
@@ -20,9 +20,9 @@ func (p *Process) commandPaused() {
 	p.takeTerminal()
 }
 
-func (g *guard) members() []member {
+func (w *watchdog) members() []member {
 	var members []member
-	for _, p := range g.descendants() {
+	for _, p := range w.descendants() {
 		m := member{process: p, state: running}
 		if p.stopped {
 			m.state = stopped
@@ -33,15 +33,15 @@ func (g *guard) members() []member {
 }
 
 // signalMembers sends the first signal that choose returns to the whole group.
-func (g *guard) signalMembers(members []member, choose func(member) syscall.Signal) {
+func (w *watchdog) signalMembers(members []member, choose func(member) syscall.Signal) {
 	for _, m := range members {
 		if sig := choose(m); sig != 0 {
-			_ = syscall.Kill(-g.group, sig) // the next pass finds a process that did not get it
+			_ = syscall.Kill(-w.group, sig) // the next pass finds a process that did not get it
 			return
 		}
 	}
 }
 
-func (g *guard) isCommandStopped() bool {
-	return slices.ContainsFunc(g.descendants(), func(p process) bool { return p.pid == g.pid && p.stopped })
+func (w *watchdog) isCommandStopped() bool {
+	return slices.ContainsFunc(w.descendants(), func(p process) bool { return p.pid == w.pid && p.stopped })
 }

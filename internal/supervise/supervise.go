@@ -3,35 +3,35 @@
 // even if the descendants create their own process groups or sessions. With Command.MaxPause, they
 // may be stopped instead of dead.
 //
-//	supervisor    calls New and Start; Process sends deadlines and signals to the guard
-//	  guard       enforces the deadline, and reports when the command stops or exits
+//	supervisor    calls New and Start; Process sends deadlines and signals to the watchdog
+//	  watchdog       enforces the deadline, and reports when the command stops or exits
 //	    command
 //	  witness     records which signals were sent to the whole process group
 //
-// The supervisor and the guard are both subreapers (prctl(2), PR_SET_CHILD_SUBREAPER), so either
-// can kill the orphans if the other is killed. The guard has its own process group, out of reach
+// The supervisor and the watchdog are both subreapers (prctl(2), PR_SET_CHILD_SUBREAPER), so either
+// can kill the orphans if the other is killed. The watchdog has its own process group, out of reach
 // of the terminal. The command stays in the supervisor's group, so that shells and terminals
 // treat it like any other program. Forward skips a signal that the witness also received, because
 // the command has already received it.
 //
-// The package does not protect against the supervisor and the guard being killed together, and
+// The package does not protect against the supervisor and the watchdog being killed together, and
 // cannot kill another user's processes. A paused process that somebody else continues runs until the
-// guard notices.
+// watchdog notices.
 //
 // # Portable mode
 //
 // macOS has neither subreapers nor /proc, so there the command leads its own process group, and
 // "descendants" means the members of that group. A process that leaves the group escapes. There is
 // no witness, because no signal reaches both groups. The build tag "portable" selects this mode on
-// Linux, for tests. Each mode defines the type control, and the methods of Process and guard that
+// Linux, for tests. Each mode defines the type control, and the methods of Process and watchdog that
 // the shared files lack. Users of distlock run see these differences:
 //
-//   - The command of a nested run leaves the group, and its own guard kills it a moment later.
+//   - The command of a nested run leaves the group, and its own watchdog kills it a moment later.
 //     It is not paused along with the enclosing run, but only before its own deadline.
 //   - Once the command has the terminal, the rest of the job cannot use it. A script does not get
 //     it back if the run is killed with SIGKILL, or if an escaped process has it.
 //   - If SIGSTOP stops the command, the run keeps the lock and stays in the foreground until Ctrl-Z.
-//   - SIGSTOP and SIGKILL to the run's process group do not reach the command directly. The guard
+//   - SIGSTOP and SIGKILL to the run's process group do not reach the command directly. The watchdog
 //     still kills it in time.
 //   - DISTLOCK_DEADLINE_FILE is in $TMPDIR, which by default only the run's user can read.
 //   - If a signal other than HUP, INT, TERM or KILL kills the command, the run exits with 128 plus
@@ -67,7 +67,7 @@ type Command struct {
 	// sooner if only an eighth of the TTL is left.
 	Linger time.Duration
 	// MaxPause returns how long the command may be paused if the lease is not renewed, or 0 to terminate it
-	// instead. It is called whenever Left is sent to the guard, and may be nil.
+	// instead. It is called whenever Left is sent to the watchdog, and may be nil.
 	MaxPause func() time.Duration
 }
 
@@ -78,24 +78,24 @@ type Event struct {
 	Stopped syscall.Signal
 	// Slow describes a process that was killed but has not exited yet.
 	Slow string
-	// Paused means that the guard has stopped the command and all its descendants, and Resumed that it has continued them.
+	// Paused means that the watchdog has stopped the command and all its descendants, and Resumed that it has continued them.
 	Paused, Resumed bool
 }
 
 // Result describes how the command exited.
 type Result struct {
-	Code      int            // exit code, or 128 plus the signal number
-	Signal    syscall.Signal // signal that terminated the command, or 0
-	Asked     bool           // the guard sent SIGTERM because the lease was about to expire
-	Killed    bool           // the guard sent SIGKILL because the lease was lost or nearly lost
-	GuardDied bool           // the guard was killed, which also killed the command
-	Leftovers string         // names the descendants that were killed because they outlasted Command.Linger
-	Left      []string       // descendants that could not be killed
+	Code         int            // exit code, or 128 plus the signal number
+	Signal       syscall.Signal // signal that terminated the command, or 0
+	Asked        bool           // the watchdog sent SIGTERM because the lease was about to expire
+	Killed       bool           // the watchdog sent SIGKILL because the lease was lost or nearly lost
+	WatchdogDied bool           // the watchdog was killed, which also killed the command
+	Leftovers    string         // names the descendants that were killed because they outlasted Command.Linger
+	Left         []string       // descendants that could not be killed
 
-	PauseFailure PauseFailure // why the guard killed a command that it was pausing, or 0
+	PauseFailure PauseFailure // why the watchdog killed a command that it was pausing, or 0
 }
 
-// PauseFailure says why the guard killed a command that it had begun to pause.
+// PauseFailure says why the watchdog killed a command that it had begun to pause.
 type PauseFailure int
 
 // The ways in which a pause can fail.

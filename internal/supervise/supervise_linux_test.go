@@ -43,7 +43,7 @@ func startProcessTree(t *testing.T) (s *Supervisor, p *Process, family []int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	s.clock = clockwork.NewFakeClock() // Kill waits for the guard, however slow the machine is
+	s.clock = clockwork.NewFakeClock() // Kill waits for the watchdog, however slow the machine is
 	to, lines := outputFIFO(t)
 	const child = `sh -c 'echo $$; exec sleep 1000'`
 	script := fmt.Sprintf(`exec >%s; trap "exit 7" USR1; trap "exit 3" TERM; echo $$
@@ -71,13 +71,13 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 		end  func(s *Supervisor, p *Process)
 		want Result
 	}{
-		"it exits":       {func(_ *Supervisor, p *Process) { p.Signal(syscall.SIGTERM) }, Result{Code: 3}},
-		"it is killed":   {func(_ *Supervisor, p *Process) { p.Kill() }, Result{Code: 137, Signal: syscall.SIGKILL, Killed: true}},
-		"the guard dies": {func(_ *Supervisor, p *Process) { p.killGuard() }, Result{GuardDied: true}},
-		"the guard is stopped": {func(_ *Supervisor, p *Process) {
-			p.guardMu.Lock()
-			unix.PidfdSendSignal(p.guard, syscall.SIGSTOP, nil, 0)
-			p.guardMu.Unlock()
+		"it exits":          {func(_ *Supervisor, p *Process) { p.Signal(syscall.SIGTERM) }, Result{Code: 3}},
+		"it is killed":      {func(_ *Supervisor, p *Process) { p.Kill() }, Result{Code: 137, Signal: syscall.SIGKILL, Killed: true}},
+		"the watchdog dies": {func(_ *Supervisor, p *Process) { p.killWatchdog() }, Result{WatchdogDied: true}},
+		"the watchdog is stopped": {func(_ *Supervisor, p *Process) {
+			p.watchdogMu.Lock()
+			unix.PidfdSendSignal(p.watchdog, syscall.SIGSTOP, nil, 0)
+			p.watchdogMu.Unlock()
 			p.Signal(syscall.SIGTERM)
 		}, Result{Code: 3}},
 		"a signal is forwarded": {func(s *Supervisor, p *Process) {
@@ -118,7 +118,7 @@ var _ = func() error {
 	return err
 }()
 
-// TestRenewalsAreForwardedDuringStart checks that the guard is not left with the first deadline while a
+// TestRenewalsAreForwardedDuringStart checks that the watchdog is not left with the first deadline while a
 // slow machine starts the command. It would terminate a command whose lease is healthy.
 func TestRenewalsAreForwardedDuringStart(t *testing.T) {
 	s, err := New()
@@ -143,7 +143,7 @@ func TestRenewalsAreForwardedDuringStart(t *testing.T) {
 		renewals <- struct{}{}
 		renewals <- struct{}{} // received after the first has been handled
 		if deadlinesRead.Load() == before {
-			t.Error("a renewal did not update the guard's deadline")
+			t.Error("a renewal did not update the watchdog's deadline")
 		}
 	}()
 	p, err := s.Start(Command{Path: "/bin/sh", Args: []string{"sh", "-c", "exit 3"}, Env: append(os.Environ(), startGate+"="+gatePath),
@@ -159,9 +159,9 @@ func TestRenewalsAreForwardedDuringStart(t *testing.T) {
 	}
 }
 
-// TestGuardDeadline checks that the guard sends SIGTERM when a quarter of the TTL is left, and
+// TestWatchdogDeadline checks that the watchdog sends SIGTERM when a quarter of the TTL is left, and
 // SIGKILL when a twentieth is left or the supervisor is gone.
-func TestGuardDeadline(t *testing.T) {
+func TestWatchdogDeadline(t *testing.T) {
 	const ttl = time.Hour
 	for _, x := range []struct {
 		left  time.Duration
@@ -174,7 +174,7 @@ func TestGuardDeadline(t *testing.T) {
 	} {
 		to, lines := outputFIFO(t)
 		script := fmt.Sprintf(`trap "exit 8" TERM; echo up >%s; sleep 30 & wait; exit 5`, to)
-		got := runGuarded(t, script, ttl, x.left, func(supervisor int) {
+		got := runWatched(t, script, ttl, x.left, func(supervisor int) {
 			lines.Scan()
 			if x.alone {
 				unix.Close(supervisor)
@@ -184,7 +184,7 @@ func TestGuardDeadline(t *testing.T) {
 			_, got, _ = strings.Cut(got, "\n")
 		}
 		if got != x.want {
-			t.Errorf("%v left, supervisor gone %t: the guard sent %q, want %q", x.left, x.alone, got, x.want)
+			t.Errorf("%v left, supervisor gone %t: the watchdog sent %q, want %q", x.left, x.alone, got, x.want)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func New() (*Supervisor, error) {
 	return s, nil
 }
 
-// reapChildren reaps children and keeps the helpers running, because a stopped guard would neither
+// reapChildren reaps children and keeps the helpers running, because a stopped watchdog would neither
 // report the command's exit nor forward signals. It must not block on a helper.
 func (s *Supervisor) reapChildren() {
 	ended, _ := reap()
@@ -80,7 +80,7 @@ type Process struct {
 	*control
 	clock   clockwork.Clock
 	command Command
-	pipes   helperPipes // to the guard
+	pipes   helperPipes // to the watchdog
 	pid     int         // the command's PID
 	events  chan Event
 	begun   chan struct{} // closed when the command is about to run
@@ -108,11 +108,11 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		p.deadline.remove()
 	}
 	p.pipes, err = startHelper(func(in, out int) error {
-		argv := []string{os.Args[0], guardCommand, strconv.Itoa(in), strconv.Itoa(out), strconv.Itoa(group), c.TTL.String(), c.Path}
-		return p.startGuard(append(argv, c.Args...), env)
+		argv := []string{os.Args[0], watchdogCommand, strconv.Itoa(in), strconv.Itoa(out), strconv.Itoa(group), c.TTL.String(), c.Path}
+		return p.startWatchdog(append(argv, c.Args...), env)
 	})
 	if err != nil {
-		p.guardExited()
+		p.watchdogExited()
 		p.deadline.remove()
 		return nil, &StartError{c.Path, err}
 	}
@@ -130,7 +130,7 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 	return p, nil
 }
 
-// forwardRenewals keeps the guard's deadline current until the guard exits.
+// forwardRenewals keeps the watchdog's deadline current until the watchdog exits.
 func (p *Process) forwardRenewals() {
 	for {
 		select {
@@ -142,7 +142,7 @@ func (p *Process) forwardRenewals() {
 	}
 }
 
-// sendDeadline sends the new deadline to the guard without blocking. It reads the clock before the
+// sendDeadline sends the new deadline to the watchdog without blocking. It reads the clock before the
 // remaining time, so that a pause between the two makes the deadline early rather than late.
 func (p *Process) sendDeadline() {
 	now := bootNow()
@@ -161,24 +161,24 @@ func (p *Process) sendDeadline() {
 // its process group.
 func (p *Process) Signal(sig syscall.Signal) { p.send("signal %d\n", int64(sig)) }
 
-// Kill immediately kills the command and all its descendants. If the guard does not act, for
+// Kill immediately kills the command and all its descendants. If the watchdog does not act, for
 // example because it is stopped, this process takes over.
 func (p *Process) Kill() {
 	go func() {
 		select {
 		case <-p.done:
-		case <-p.clock.After(guardGrace):
-			p.killGuard()
+		case <-p.clock.After(watchdogGrace):
+			p.killWatchdog()
 		}
 	}()
 	p.send("kill %d\n", 0)
 }
 
-// guardGrace is how long Kill waits for the guard before killing the guard too.
-const guardGrace = 500 * time.Millisecond
+// watchdogGrace is how long Kill waits for the watchdog before killing the watchdog too.
+const watchdogGrace = 500 * time.Millisecond
 
-// send writes a line to the guard. It drops the line if the pipe is full, where File.Write
-// would wait for a stopped guard.
+// send writes a line to the watchdog. It drops the line if the pipe is full, where File.Write
+// would wait for a stopped watchdog.
 func (p *Process) send(format string, n int64) {
 	if conn, err := p.pipes.to.SyscallConn(); err == nil {
 		conn.Control(func(fd uintptr) { unix.Write(int(fd), fmt.Appendf(nil, format, n)) })
@@ -205,7 +205,7 @@ func (p *Process) Wait() (Result, error) {
 	return p.result, p.err
 }
 
-// listen handles the guard's messages until the guard exits.
+// listen handles the watchdog's messages until the watchdog exits.
 func (p *Process) listen() {
 	defer close(p.done)
 	reported := false
@@ -246,15 +246,15 @@ func (p *Process) listen() {
 		}
 	}
 	p.pipes.closePipes()
-	p.guardExited()
-	if !reported { // the guard was killed
-		p.result = Result{GuardDied: true, Left: p.killDescendants()}
+	p.watchdogExited()
+	if !reported { // the watchdog was killed
+		p.result = Result{WatchdogDied: true, Left: p.killDescendants()}
 	}
 	p.deadline.remove()
 	p.restoreTerminal()
 }
 
-// killDescendants does the guard's cleanup in this process, and returns the survivors.
+// killDescendants does the watchdog's cleanup in this process, and returns the survivors.
 func (p *Process) killDescendants() []string {
 	for c := (sweeper{}); ; {
 		done, left, slow, pause := p.sweep(&c)

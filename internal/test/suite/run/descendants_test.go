@@ -56,19 +56,19 @@ func everyEscape(n int) (script string, sleepers int) {
 	return "N=" + strconv.Itoa(n) + "; " + strings.Join(list, "\n") + "\n", sleepers
 }
 
-// TestRunKilledOrStopped kills or stops `distlock run`, its guard, or both. The command and all
+// TestRunKilledOrStopped kills or stops `distlock run`, its watchdog, or both. The command and all
 // its descendants must be dead before another client gets the lock. The lock-delay allows for a
 // process that is not scheduled for several seconds. If such a stall costs the run its lock before
 // the test signals it, the expected outcome is the same.
 func TestRunKilledOrStopped(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
-	for name, disrupt := range map[string]func(s *process.Server, run, guard int){
+	for name, disrupt := range map[string]func(s *process.Server, run, watchdog int){
 		"run killed":   func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGKILL) },
 		"run stopped":  func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGSTOP) },
-		"guard killed": func(_ *process.Server, _, guard int) { syscall.Kill(guard, syscall.SIGKILL) },
-		"guard stopped, and the lock broken": func(s *process.Server, _, guard int) {
-			syscall.Kill(guard, syscall.SIGSTOP)
+		"watchdog killed": func(_ *process.Server, _, watchdog int) { syscall.Kill(watchdog, syscall.SIGKILL) },
+		"watchdog stopped, and the lock broken": func(s *process.Server, _, watchdog int) {
+			syscall.Kill(watchdog, syscall.SIGSTOP)
 			s.Try("lock", "release", "job", "--force")
 		},
 		"both stopped for longer than the TTL": func(_ *process.Server, run, _ int) {
@@ -89,13 +89,13 @@ func TestRunKilledOrStopped(t *testing.T) {
 			}
 			ended := make(chan int, 1)
 			go func() { ended <- process.ExitCode(cmd.Wait()) }()
-			guard := 0
+			watchdog := 0
 			process.WaitFor(t, t.Context(), func() bool {
-				guard = guardOf(cmd.Process.Pid)
-				return guard != 0 && countSleepers(n) == sleepers || len(ended) > 0
+				watchdog = watchdogOf(cmd.Process.Pid)
+				return watchdog != 0 && countSleepers(n) == sleepers || len(ended) > 0
 			})
 			if len(ended) == 0 {
-				disrupt(s, cmd.Process.Pid, guard)
+				disrupt(s, cmd.Process.Pid, watchdog)
 			}
 			out, err := s.UntimedCommand("run", "job", "--", "sh", "-c", fmt.Sprintf("pgrep -f '^sleep %d' | wc -l", n)).Output()
 			if err != nil || strings.TrimSpace(string(out)) != "0" {
@@ -109,8 +109,8 @@ func TestRunKilledOrStopped(t *testing.T) {
 	}
 }
 
-// guardOf returns the PID of a run's guard, or 0 if it has not started yet.
-func guardOf(run int) (guard int) {
+// watchdogOf returns the PID of a run's watchdog, or 0 if it has not started yet.
+func watchdogOf(run int) (watchdog int) {
 	var text []byte
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", run))
 	for _, task := range tasks {
@@ -119,10 +119,10 @@ func guardOf(run int) (guard int) {
 	}
 	for _, field := range strings.Fields(string(text)) {
 		if line, _ := os.ReadFile("/proc/" + field + "/cmdline"); bytes.Contains(line, []byte("\x00__guard\x00")) {
-			guard, _ = strconv.Atoi(field)
+			watchdog, _ = strconv.Atoi(field)
 		}
 	}
-	return guard
+	return watchdog
 }
 
 // TestRunKillsForkChain checks that run kills a chain of processes in which each one forks and

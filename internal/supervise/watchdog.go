@@ -17,20 +17,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guard is the state of the guard process. Only one goroutine uses it.
+// watchdog is the state of the watchdog process. Only one goroutine uses it.
 //
-// The guard and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
-// (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The guard sends "stopped SIGNAL",
+// The watchdog and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
+// (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The watchdog sends "stopped SIGNAL",
 // "paused", "resumed", "pause-failed N", "leftovers QUOTED", "slow PROCESS", "left PROCESS" and finally
 // "exit CODE SIGNAL ASKED KILLED".
 // The command's process sends "born PID" once it has joined its group, and then waits for "begin".
 // It sends "error ERRNO" if the command cannot run.
-type guard struct {
+type watchdog struct {
 	ttl            time.Duration
 	deadline       time.Duration  // see bootNow
 	linger         time.Duration  // see Command.Linger
 	maxPause       time.Duration  // see Command.MaxPause
-	enclosing      chan os.Signal // requests from an enclosing run's guard
+	enclosing      chan os.Signal // requests from an enclosing run's watchdog
 	from           pipe
 	partial        []byte // an incomplete line from the supervisor
 	supervisorGone bool   // the supervisor is gone
@@ -44,15 +44,15 @@ type guard struct {
 	status    syscall.WaitStatus
 	exited    bool
 	exitedAt  time.Duration // see bootNow
-	childless bool          // the guard has no children left
-	sentTerm  bool          // the guard has sent SIGTERM
+	childless bool          // the watchdog has no children left
+	sentTerm  bool          // the watchdog has sent SIGTERM
 	killed    bool
 	sweeper   *sweeper // non-nil once all descendants must be killed
 }
 
-// guardMain runs the guard process. The arguments are the input and output descriptors, the
+// watchdogMain runs the watchdog process. The arguments are the input and output descriptors, the
 // command's process group or 0 for a new one, the TTL, the program's path and its arguments.
-func guardMain(args []string) int {
+func watchdogMain(args []string) int {
 	// The command's parent-death signal is tied to the thread that starts it, so that thread
 	// must live as long as the process.
 	runtime.LockOSThread()
@@ -68,7 +68,7 @@ func guardMain(args []string) int {
 		return 2
 	}
 	syscall.CloseOnExec(in)
-	// Catch and discard signals, because the supervisor forwards them. If the guard ignored them,
+	// Catch and discard signals, because the supervisor forwards them. If the watchdog ignored them,
 	// the command would inherit that.
 	signal.Notify(make(chan os.Signal, 1), append(catchable(), syscall.SIGPIPE)...)
 	exits := make(chan os.Signal, 1)
@@ -76,12 +76,12 @@ func guardMain(args []string) int {
 	if err := adoptOrphans(); err != nil {
 		return 1
 	}
-	g := &guard{ttl: ttl, from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor"), group: group}
-	g.enclosing = make(chan os.Signal, 16)
-	notifyEnclosing(g.enclosing)
+	w := &watchdog{ttl: ttl, from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor"), group: group}
+	w.enclosing = make(chan os.Signal, 16)
+	notifyEnclosing(w.enclosing)
 	unix.Write(out, []byte(ready))
 	// Read only the first line here.
-	if _, err := fmt.Fscanf(g.from, "deadline %d\n", (*int64)(&g.deadline)); err != nil {
+	if _, err := fmt.Fscanf(w.from, "deadline %d\n", (*int64)(&w.deadline)); err != nil {
 		return 1 // the supervisor died before the command started
 	}
 	begin, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
@@ -90,18 +90,18 @@ func guardMain(args []string) int {
 	}
 	syscall.CloseOnExec(begin[1])
 	own := []string{os.Args[0], beginCommand, strconv.Itoa(begin[0]), args[1], args[2]}
-	g.pid, err = startSelf(append(own, args[4:]...), os.Environ(), stdio, commandAttr())
+	w.pid, err = startSelf(append(own, args[4:]...), os.Environ(), stdio, commandAttr())
 	if err != nil {
-		g.send("error %d\n", errno(err))
+		w.send("error %d\n", errno(err))
 		return 0
 	}
 	syscall.CloseOnExec(out)
 	unix.Close(begin[0])
-	g.begin = begin[1]
+	w.begin = begin[1]
 	if group == 0 {
-		g.group = g.pid
+		w.group = w.pid
 	}
-	g.watch(exits)
+	w.watch(exits)
 	os.Remove(os.Getenv(DeadlineFile)) // the supervisor may be dead
 	return 0
 }
@@ -159,9 +159,9 @@ func errno(err error) int {
 	return int(n)
 }
 
-func (g *guard) send(format string, args ...any) { fmt.Fprintf(g.to, format, args...) }
+func (w *watchdog) send(format string, args ...any) { fmt.Fprintf(w.to, format, args...) }
 
-func (g *guard) remaining() time.Duration { return g.deadline - bootNow() }
+func (w *watchdog) remaining() time.Duration { return w.deadline - bootNow() }
 
 // pipe is a file descriptor that is read directly, bypassing Go's poller.
 type pipe int
@@ -193,55 +193,55 @@ func (p pipe) ready() <-chan struct{} {
 }
 
 // readCommands executes all pending lines from the supervisor.
-func (g *guard) readCommands() {
-	for chunk := make([]byte, 4096); !g.supervisorGone; {
-		n, err := g.from.Read(chunk)
+func (w *watchdog) readCommands() {
+	for chunk := make([]byte, 4096); !w.supervisorGone; {
+		n, err := w.from.Read(chunk)
 		if err == unix.EAGAIN {
 			return
 		}
 		if err != nil { // the supervisor is gone, so the lease will not be renewed
-			g.supervisorGone = true
-			g.kill()
+			w.supervisorGone = true
+			w.kill()
 			return
 		}
-		lines := strings.SplitAfter(string(append(g.partial, chunk[:n]...)), "\n")
+		lines := strings.SplitAfter(string(append(w.partial, chunk[:n]...)), "\n")
 		for _, line := range lines[:len(lines)-1] {
-			g.execute(line)
+			w.execute(line)
 		}
-		g.partial = []byte(lines[len(lines)-1])
+		w.partial = []byte(lines[len(lines)-1])
 	}
 }
 
 // watch enforces the deadline. It returns once the command and its descendants are dead, apart
 // from any that cannot be killed.
-func (g *guard) watch(exits <-chan os.Signal) {
-	unix.SetNonblock(int(g.from), true)
-	for readable := g.from.ready(); ; {
+func (w *watchdog) watch(exits <-chan os.Signal) {
+	unix.SetNonblock(int(w.from), true)
+	for readable := w.from.ready(); ; {
 		// Poll the clock frequently, because timers do not count time in system suspend.
-		next := min(untilKill(g.remaining(), g.ttl), 250*time.Millisecond)
+		next := min(untilKill(w.remaining(), w.ttl), 250*time.Millisecond)
 		switch {
-		case g.exited:
+		case w.exited:
 			next = min(next, leftoverPoll)
-		case g.pause != nil:
-			next = g.pause.nextPass
-		case !g.sentTerm:
-			next = min(next, untilTerm(g.remaining(), g.ttl))
+		case w.pause != nil:
+			next = w.pause.nextPass
+		case !w.sentTerm:
+			next = min(next, untilTerm(w.remaining(), w.ttl))
 		}
-		if g.sweeper != nil {
-			done, left, slow, pause := g.sweep()
+		if w.sweeper != nil {
+			done, left, slow, pause := w.sweep()
 			if slow != "" {
-				g.send("slow %s\n", slow)
+				w.send("slow %s\n", slow)
 			}
 			if done {
 				for _, p := range left {
-					g.send("left %s\n", p)
+					w.send("left %s\n", p)
 				}
-				code, sig := g.status.ExitStatus(), 0
-				if g.status.Signaled() {
-					sig = int(g.status.Signal())
+				code, sig := w.status.ExitStatus(), 0
+				if w.status.Signaled() {
+					sig = int(w.status.Signal())
 					code = 128 + sig // as a shell reports it
 				}
-				g.send("exit %d %d %t %t\n", code, sig, g.sentTerm, g.killed)
+				w.send("exit %d %d %t %t\n", code, sig, w.sentTerm, w.killed)
 				return
 			}
 			next = pause
@@ -249,67 +249,67 @@ func (g *guard) watch(exits <-chan os.Signal) {
 		select {
 		case <-exits:
 		case <-readable:
-		case request := <-g.enclosing:
-			g.beginPause()
-			g.pause.isEnclosed = request == pauseSignal
+		case request := <-w.enclosing:
+			w.beginPause()
+			w.pause.isEnclosed = request == pauseSignal
 		case <-time.After(max(next, 0)):
 		}
 		// This process may have been paused for longer than the TTL. Renewals that arrived in the
 		// meantime still count, so read the clock, then all pending renewals, and only then decide.
 		now := bootNow()
-		if g.readCommands(); g.supervisorGone {
+		if w.readCommands(); w.supervisorGone {
 			readable = nil
 		}
-		left := g.deadline - now
-		g.reap()
+		left := w.deadline - now
+		w.reap()
 		switch {
-		case g.sweeper != nil:
-		case g.exited:
-			g.checkLeftovers(left)
-		case g.pause != nil:
-			g.checkPause()
-		case untilTerm(left, g.ttl) <= 0 && g.canPause():
-			g.beginPause()
-		case untilKill(left, g.ttl) <= 0:
-			g.kill()
-		case untilTerm(left, g.ttl) <= 0 && !g.sentTerm:
-			g.sentTerm = true
-			g.terminate()
+		case w.sweeper != nil:
+		case w.exited:
+			w.checkLeftovers(left)
+		case w.pause != nil:
+			w.checkPause()
+		case untilTerm(left, w.ttl) <= 0 && w.canPause():
+			w.beginPause()
+		case untilKill(left, w.ttl) <= 0:
+			w.kill()
+		case untilTerm(left, w.ttl) <= 0 && !w.sentTerm:
+			w.sentTerm = true
+			w.terminate()
 		}
 	}
 }
 
-// leftoverPoll is how often the guard checks for leftovers. In the portable mode they are not its
+// leftoverPoll is how often the watchdog checks for leftovers. In the portable mode they are not its
 // children, so no signal reports their exit.
 const leftoverPoll = 10 * time.Millisecond
 
 // checkLeftovers starts the sweep once the descendants of a command that has exited are gone or
 // out of time. The sweep starts early enough that the lock can still be released.
-func (g *guard) checkLeftovers(left time.Duration) {
-	hasTime := bootNow()-g.exitedAt < g.linger && left > g.ttl/8
-	if hasTime && g.hasDescendants() {
+func (w *watchdog) checkLeftovers(left time.Duration) {
+	hasTime := bootNow()-w.exitedAt < w.linger && left > w.ttl/8
+	if hasTime && w.hasDescendants() {
 		return
 	}
-	if names := g.describeDescendants(); names != "" {
-		g.send("leftovers %q\n", names)
+	if names := w.describeDescendants(); names != "" {
+		w.send("leftovers %q\n", names)
 	}
-	g.beginSweep()
+	w.beginSweep()
 }
 
-func (g *guard) beginSweep() {
-	if g.pause != nil {
-		g.killPaused()
+func (w *watchdog) beginSweep() {
+	if w.pause != nil {
+		w.killPaused()
 	}
-	g.sweeper = &sweeper{}
+	w.sweeper = &sweeper{}
 }
 
 // describeDescendants names the first few living descendants. It returns "" if there are none.
-func (g *guard) describeDescendants() string {
-	if !g.hasDescendants() {
+func (w *watchdog) describeDescendants() string {
+	if !w.hasDescendants() {
 		return ""
 	}
 	const maxNamed = 10
-	all := g.descendants()
+	all := w.descendants()
 	var names []string
 	for _, p := range all[:min(len(all), maxNamed)] {
 		names = append(names, fmt.Sprintf("%d (%s)", p.pid, p.name))
@@ -320,55 +320,55 @@ func (g *guard) describeDescendants() string {
 	return strings.Join(names, ", ")
 }
 
-func (g *guard) reap() {
+func (w *watchdog) reap() {
 	var ended []childStatus
-	ended, g.childless = reap()
+	ended, w.childless = reap()
 	for _, e := range ended {
 		switch {
-		case e.pid != g.pid || g.exited: // a leftover may reuse the PID
+		case e.pid != w.pid || w.exited: // a leftover may reuse the PID
 		case e.exited():
-			g.status, g.exited, g.exitedAt = e.status, true, bootNow()
-		case g.pause != nil: // checkPause looks at all processes
+			w.status, w.exited, w.exitedAt = e.status, true, bootNow()
+		case w.pause != nil: // checkPause looks at all processes
 		case e.stopSignal() != 0:
-			g.send("stopped %d\n", e.stopSignal())
+			w.send("stopped %d\n", e.stopSignal())
 		default:
-			g.commandContinued()
+			w.commandContinued()
 		}
 	}
 }
 
-func (g *guard) kill() {
-	g.killed = true
-	if g.sweeper == nil {
-		g.beginSweep()
+func (w *watchdog) kill() {
+	w.killed = true
+	if w.sweeper == nil {
+		w.beginSweep()
 	}
 }
 
-func (g *guard) execute(line string) {
+func (w *watchdog) execute(line string) {
 	var what string
 	var n int64
 	fmt.Sscanf(line, "%s %d", &what, &n)
 	switch what {
 	case "deadline":
-		g.deadline = max(g.deadline, time.Duration(n))
+		w.deadline = max(w.deadline, time.Duration(n))
 	case "max-pause":
-		g.maxPause = time.Duration(n)
+		w.maxPause = time.Duration(n)
 	case "begin":
-		g.linger = time.Duration(n)
-		if untilKill(g.remaining(), g.ttl) > 0 {
-			unix.Write(g.begin, []byte{1})
-			g.started = true
+		w.linger = time.Duration(n)
+		if untilKill(w.remaining(), w.ttl) > 0 {
+			unix.Write(w.begin, []byte{1})
+			w.started = true
 		}
 	case "signal":
-		if sig := syscall.Signal(n); sig != syscall.SIGCONT || g.pause == nil {
-			g.signal(sig)
+		if sig := syscall.Signal(n); sig != syscall.SIGCONT || w.pause == nil {
+			w.signal(sig)
 		}
 	case "kill":
-		g.kill()
+		w.kill()
 	}
 }
 
-// The guard sends SIGTERM or begins a pause a quarter of the TTL before the deadline, and sends SIGKILL
+// The watchdog sends SIGTERM or begins a pause a quarter of the TTL before the deadline, and sends SIGKILL
 // a twentieth before it.
 func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
 

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runGuarded runs a shell script under an in-process guard and returns the guard's output. It calls
+// runWatched runs a shell script under an in-process watchdog and returns the watchdog's output. It calls
 // before with the supervisor's end of the pipe once the script has started.
-func runGuarded(t *testing.T, script string, ttl, left time.Duration, before func(supervisor int)) string {
+func runWatched(t *testing.T, script string, ttl, left time.Duration, before func(supervisor int)) string {
 	t.Helper()
 	theirs, ours, err := pipes()
 	if err != nil {
@@ -24,13 +24,13 @@ func runGuarded(t *testing.T, script string, ttl, left time.Duration, before fun
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
 	defer signal.Stop(exits)
-	g := &guard{ttl: ttl, deadline: bootNow() + left, from: pipe(theirs[0]), to: os.NewFile(uintptr(theirs[1]), "")}
-	if g.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", script}, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}}); err != nil {
+	w := &watchdog{ttl: ttl, deadline: bootNow() + left, from: pipe(theirs[0]), to: os.NewFile(uintptr(theirs[1]), "")}
+	if w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", script}, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}}); err != nil {
 		t.Fatal(err)
 	}
 	before(ours[1])
-	g.watch(exits)
-	g.to.Close()
+	w.watch(exits)
+	w.to.Close()
 	output := make([]byte, 100)
 	n, err := unix.Read(ours[0], output)
 	if err != nil {
@@ -39,16 +39,16 @@ func runGuarded(t *testing.T, script string, ttl, left time.Duration, before fun
 	return string(output[:n])
 }
 
-// TestPausedGuardHonorsPendingRenewals checks that a guard that was paused for longer than the TTL
+// TestPausedWatchdogHonorsPendingRenewals checks that a watchdog that was paused for longer than the TTL
 // reads the renewals that arrived in the meantime and leaves the command running.
-func TestPausedGuardHonorsPendingRenewals(t *testing.T) {
-	got := runGuarded(t, "sleep 0.3; exit 3", time.Hour, -time.Second, func(supervisor int) {
+func TestPausedWatchdogHonorsPendingRenewals(t *testing.T) {
+	got := runWatched(t, "sleep 0.3; exit 3", time.Hour, -time.Second, func(supervisor int) {
 		for i := range 3 {
 			unix.Write(supervisor, fmt.Appendf(nil, "deadline %d\n", bootNow()+time.Duration(i)*time.Hour))
 		}
 	})
 	if want := "exit 3 0 false false\n"; got != want {
-		t.Errorf("the guard sent %q, want %q", got, want)
+		t.Errorf("the watchdog sent %q, want %q", got, want)
 	}
 }
 
@@ -56,9 +56,9 @@ func TestPausedGuardHonorsPendingRenewals(t *testing.T) {
 // released, however much of their time is left.
 func TestLeftoversDieBeforeTheDeadline(t *testing.T) {
 	for left, wantSweep := range map[time.Duration]bool{time.Hour / 7: false, time.Hour / 9: true} {
-		g := &guard{ttl: time.Hour, linger: time.Hour, exited: true, exitedAt: bootNow()}
-		g.checkLeftovers(left)
-		if sweeps := g.sweeper != nil; sweeps != wantSweep {
+		w := &watchdog{ttl: time.Hour, linger: time.Hour, exited: true, exitedAt: bootNow()}
+		w.checkLeftovers(left)
+		if sweeps := w.sweeper != nil; sweeps != wantSweep {
 			t.Errorf("%v left: sweeping = %t, want %t", left, sweeps, wantSweep)
 		}
 	}
