@@ -5,11 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // A lock with MaxDoubt outlives its deadline. Its session stays in the renewer, and the lock counts as
 // held again as soon as the deadline is in the future. Only a recently sent renewal can move it there,
 // because a deadline counts from when the renewal was sent.
+//
+// A server that returns from an old copy of its data repeats lease IDs and tokens. A lock in doubt is
+// therefore confirmed by its request ID, which is random.
 
 // ErrInDoubt is matched by Lock.Err while a lock with MaxDoubt is past its deadline. It is not final.
 var ErrInDoubt = errors.New("in doubt")
@@ -61,6 +66,44 @@ func (l *Lock) WaitHeld(ctx context.Context) error {
 
 func (l *Lock) doubtError() error {
 	return fmt.Errorf("lock %q is %w: no renewal was acknowledged before its deadline", l.Name(), ErrInDoubt)
+}
+
+// unknownRequests returns the request IDs that a renewal has named and the server has no hold or waiter for.
+func unknownRequests(resp *pb.KeepAliveResponse) (unknown map[uint64]bool) {
+	for _, r := range resp.GetRequests() {
+		if r.GetProblem() == nil {
+			continue
+		}
+		if unknown == nil {
+			unknown = make(map[uint64]bool)
+		}
+		unknown[r.GetRequestId()] = true
+	}
+	return unknown
+}
+
+// unknownHold is the loss of a hold whose lease ID the server has given to another.
+func unknownHold(leaseID uint64) *LostError {
+	return &LostError{Cause: CauseExpired, LeaseID: leaseID, Reason: "the server does not know this hold; it may have started from an old copy of its data"}
+}
+
+// checkIdentity returns nil unless the release of a lock in doubt might hit another client's hold. If no
+// server responds, it leaves the hold to be abandoned by its request ID.
+func (l *Lock) checkIdentity(ctx context.Context) error {
+	c, s := l.client, l.session
+	req := &pb.KeepAliveRequest{LeaseIds: []uint64{s.id}, RequestIds: []uint64{s.request}, Recalls: true}
+	answer, err := c.conns.doIn(ctx, s.cluster, keepAliveOperation(req))
+	resp := answer.GetKeepAlive()
+	switch {
+	case errors.Is(err, errOtherCluster): // the release reports it
+	case err != nil:
+		abandon := abandonOperation(&pb.AbandonRequest{RequestId: s.request})
+		c.cleanup.add(task{op: abandon, request: s.request, cluster: s.cluster, expires: c.renewal.latestExpiry(s)})
+		return err
+	case unknownRequests(resp)[s.request] && len(resp.Results) == 1 && resp.Results[0].GetProblem() == nil:
+		return l.lossError(unknownHold(s.id))
+	}
+	return nil
 }
 
 // Callers of the functions below must hold renewal.mu.

@@ -31,6 +31,8 @@ var ErrRecalled = errors.New("recalled")
 // If lead returns after the lock was lost or recalled, Elect discards its result and
 // campaigns again. It never does so while lead is still running. If lead returns for any
 // other reason, Elect resigns and returns lead's result. AtMost therefore limits each term.
+// If the lock is in doubt at that time, the resignation shows whether it was lost. If no server
+// responds, the error wraps ErrInDoubt.
 //
 // Before returning, Elect waits up to two seconds for a server to acknowledge the
 // resignation, even if ctx is done. The program can therefore exit right afterward.
@@ -63,6 +65,10 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 		stop(nil)
 		waiting.Wait()
 		l.endWork()
+		if ctx.Err() == nil && !deposed && errors.Is(l.Err(), ErrInDoubt) {
+			deposed, err = l.resignInDoubt(ctx, err)
+			return
+		}
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
 		l.GiveBack(within) // continues in the background if there is no response
@@ -86,6 +92,17 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	ended := l.Err()
 	isLost := ended != nil && !errors.Is(ended, ErrInDoubt)
 	return leading.Err() != nil || isLost, err
+}
+
+// resignInDoubt releases a lock in doubt, and returns the results for lead. result is that of the leader's function.
+func (l *Lock) resignInDoubt(ctx context.Context, result error) (deposed bool, err error) {
+	switch ended := l.finish(ctx); {
+	case ended == nil:
+		return false, result
+	case errors.Is(ended, ErrInDoubt), errors.Is(ended, ErrClosed):
+		return false, errors.Join(ended, result)
+	}
+	return true, result
 }
 
 // Observe yields a lock's current holder, including its value (Holder.Value), and yields

@@ -220,7 +220,7 @@ type LostError struct {
 	Names       []string
 	LeaseID     uint64
 	Token       fence.Token   // 0 for a lease
-	Reason      string        // the reason that was given for the recall, break or revocation
+	Reason      string        // the reason that was given for the recall, break or revocation, or why the hold counts as expired
 	atMost      time.Duration // the lock's maximum hold time; 0 if unknown
 	replaced    bool          // it was recalled by an acquisition with Replace
 }

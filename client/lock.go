@@ -265,6 +265,11 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 	if !last || state.otherCluster || state.closed && !s.passive { // Close already released the sessions that it renewed
 		return lost, nil
 	}
+	if state.inDoubt {
+		if err := l.checkIdentity(ctx); err != nil {
+			return err, nil
+		}
+	}
 	t := l.releaseTask()
 	if to != 0 {
 		t.op, t.fallback = l.releaseOperation(to), t.op

@@ -75,7 +75,7 @@ type batch struct {
 	number   uint64 // see renewal.lastBatch
 	sessions []*session
 	waits    []*wait
-	requests []uint64 // the waits' request IDs when the batch was built
+	requests []uint64 // the waits' request IDs when the batch was built, or those of the sessions that may be in doubt
 	timeout  time.Duration
 
 	attempt atomic.Pointer[sentAttempt] // the latest; nil before the first
@@ -200,7 +200,7 @@ func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []
 	var shortest time.Duration
 	var allLate bool
 	makeRoom := func(ttl time.Duration, late bool, timeout time.Duration) {
-		if b == nil || ttl > 2*shortest || late != allLate || len(b.sessions)+len(b.waits) == maxKeepAlive {
+		if b == nil || ttl > 2*shortest || late != allLate || len(b.sessions)+len(b.requests) >= maxKeepAlive-1 { // a session may add two IDs
 			shortest, allLate = ttl, late
 			b = &batch{timeout: maxAttempt}
 			list = append(list, b)
@@ -213,6 +213,9 @@ func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []
 	for _, s := range sessions {
 		makeRoom(s.ttl, s.pastHalfTTL(now), s.renewalTimeout())
 		b.sessions, s.pending = append(b.sessions, s), b
+		if s.maxDoubt > 0 && s.pastHalfTTL(now) {
+			b.requests = append(b.requests, s.request)
+		}
 	}
 	b = nil
 	slices.SortFunc(waits, func(a, b *wait) int {
@@ -294,7 +297,7 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveResponse, err error) (doubtful []*session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.now()
+	now, unknown := r.now(), unknownRequests(resp)
 	for i, s := range b.sessions {
 		if s.pending == b {
 			s.pending = nil
@@ -307,6 +310,9 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 		case resp.Results[i].GetProblem() != nil:
 			s.gone = true
 			r.end(s, leaseLost(resp.Results[i].GetProblem(), s.id))
+		case unknown[s.request]: // its lease ID belongs to another hold
+			s.gone = true
+			r.end(s, unknownHold(s.id))
 		default:
 			p := renewalReport(resp.Results[i], sent, b.number)
 			r.applyReport(s, &p, now)

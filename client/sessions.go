@@ -227,6 +227,7 @@ func (r *renewal) end(s *session, cause error) {
 type releaseState struct {
 	closed       bool // the client was closed before; otherwise the caller must call releases.Done
 	otherCluster bool // the lease is in a cluster that has been replaced
+	inDoubt      bool // the lock was in doubt
 }
 
 // beginRelease makes Close wait for a release or revocation. The caller must hold r.mu.
@@ -234,7 +235,7 @@ func (r *renewal) beginRelease(s *session) releaseState {
 	if !r.closed {
 		r.releases.Add(1)
 	}
-	return releaseState{r.closed, s.cluster != r.conns.cluster.Load()}
+	return releaseState{closed: r.closed, otherCluster: s.cluster != r.conns.cluster.Load()}
 }
 
 // revoke ends the session of a Lease, and begins its release.
@@ -250,7 +251,9 @@ func (r *renewal) revoke(s *session) releaseState {
 func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, lost error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if lost = l.err(); errors.Is(lost, ErrReleased) || errors.Is(lost, ErrInDoubt) { // the server resolves the doubt
+	lost = l.err()
+	inDoubt := errors.Is(lost, ErrInDoubt)
+	if inDoubt || errors.Is(lost, ErrReleased) { // the server resolves the doubt
 		lost = nil
 	}
 	if !l.dropHandle(all) {
@@ -266,7 +269,9 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	if l.session.implicit {
 		r.end(l.session, cause)
 	}
-	return true, r.beginRelease(l.session), lost
+	state = r.beginRelease(l.session)
+	state.inDoubt = inDoubt
+	return true, state, lost
 }
 
 // close ends all sessions except those with running work, and returns the ones that this client was

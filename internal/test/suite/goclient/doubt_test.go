@@ -3,6 +3,8 @@ package goclient
 import (
 	"context"
 	"errors"
+	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -270,4 +272,97 @@ func TestDoReportsDoubtOfSharedLock(t *testing.T) {
 			s.Errorf("Do = %v, want ErrInDoubt", err)
 		}
 	})
+}
+
+// returnFromOldCopy puts a lock in doubt, and starts the server from a copy of its data that is older than
+// that lock. It returns the lock, and its successor with the same lease ID and token.
+func (s *outageScene) returnFromOldCopy() (old, successor *client.Lock) {
+	s.stopServer()
+	backup := s.TempDir()
+	if err := os.CopyFS(backup, os.DirFS(s.dir)); err != nil {
+		s.Fatal(err)
+	}
+	s.startServer()
+	old = s.hold()
+	s.route.move("")
+	s.stopServer()
+	time.Sleep(time.Minute)
+	s.dir = backup
+	s.startServer()
+	successor = acquire(s.T, s.operator, "job")
+	if successor.LeaseID() != old.LeaseID() || successor.Token() != old.Token() {
+		s.Fatalf("the successor has lease %d and token %d, want %d and %d", successor.LeaseID(), successor.Token(), old.LeaseID(), old.Token())
+	}
+	s.route.move(s.address)
+	return old, successor
+}
+
+func TestDoubtIsResolvedByIdentity(t *testing.T) {
+	for name, resolve := range map[string]func(*client.Lock, context.Context) error{"renewal": (*client.Lock).WaitHeld, "release": (*client.Lock).Release} {
+		runOutageScene(t, func(s *outageScene) {
+			old, successor := s.returnFromOldCopy()
+			if err, ok := errors.AsType[*client.LostError](resolve(old, s.Context())); !ok || !strings.Contains(err.Error(), "old copy") {
+				s.Errorf("%s: error = %v, want a loss that names an old copy", name, err)
+			}
+			time.Sleep(time.Minute)
+			if err := successor.Err(); err != nil {
+				s.Errorf("%s: the successor: %v", name, err)
+			}
+		})
+	}
+}
+
+// TestUnansweredReleaseInDoubtFreesLock checks that the lock does not have to expire once the server is back.
+func TestUnansweredReleaseInDoubtFreesLock(t *testing.T) {
+	runOutageScene(t, func(s *outageScene) {
+		l := s.hold()
+		s.stopServer()
+		time.Sleep(time.Minute)
+		if err := l.Release(s.Context()); !errors.Is(err, client.ErrUnavailable) {
+			s.Errorf("Release = %v, want ErrUnavailable", err)
+		}
+		s.startServer()
+		time.Sleep(5 * time.Second)
+		if tokens, _ := lockState(s.T, s.operator, "job"); len(tokens) != 0 {
+			s.Errorf("the server has tokens %v, want none", tokens)
+		}
+	})
+}
+
+func TestElectResolvesDoubt(t *testing.T) {
+	for name, row := range map[string]struct {
+		afterOutage func(s *outageScene)
+		terms       int
+		want        error
+	}{
+		"no server":   {func(*outageScene) {}, 1, client.ErrInDoubt},
+		"still held":  {func(s *outageScene) { s.startServer() }, 1, nil},
+		"another led": {(*outageScene).letAnotherLead, 2, nil},
+	} {
+		runOutageScene(t, func(s *outageScene) {
+			terms := 0
+			err := s.holder.Elect(s.Context(), "job", "a", func(ctx context.Context, l *client.Lock) error {
+				terms++
+				if terms == 1 {
+					s.stopServer()
+					time.Sleep(time.Minute)
+					row.afterOutage(s)
+					wantDoubt(s.T, l)
+				}
+				return nil
+			}, client.MaxDoubt(time.Hour))
+			if !errors.Is(err, row.want) || terms != row.terms {
+				s.Errorf("%s: Elect = %v after %d terms, want %v after %d", name, err, terms, row.want, row.terms)
+			}
+		})
+	}
+}
+
+func (s *outageScene) letAnotherLead() {
+	s.route.move("")
+	s.startServer()
+	if err := s.operator.Elect(s.Context(), "job", "b", func(context.Context, *client.Lock) error { return nil }); err != nil {
+		s.Fatal(err)
+	}
+	s.route.move(s.address)
 }
