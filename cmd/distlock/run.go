@@ -53,7 +53,8 @@ SIGTERM and must exit by the recall's deadline.
 
 With --max-pause, they are paused instead if the lock cannot be renewed. They
 continue once a server confirms that the lock is still held, and are killed if
-it is lost or the time passes.
+it is lost or the time passes. If one of them cannot be paused, as under sudo,
+they get SIGTERM. Work elsewhere, as with docker or ssh, is not paused.
 
 If a lock name starts with a dash, put it between two '--' separators:
   distlock run -- -name -- CMD

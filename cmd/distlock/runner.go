@@ -43,8 +43,9 @@ type runner struct {
 
 	hasMinHold bool // the server enforces --hold-at-least
 
-	pausedAt time.Time      // zero unless the command is paused
-	endedBy  syscall.Signal // the signal that ended a paused run, or 0
+	pausedAt  time.Time      // zero unless the command is paused
+	wasCutOff bool           // this process was running when the pause began, so the network or the servers caused it
+	endedBy   syscall.Signal // the signal that ended a paused run, or 0
 }
 
 // run acquires the lock, runs the command and releases the lock. cmd's context cancels only the wait
@@ -87,6 +88,9 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	command := supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Renewals: r.renewals, Linger: linger}
 	if r.maxPause > 0 {
 		command.MaxPause = func() time.Duration { return r.pauseLimit(lock) }
+		if name := remoteClient(r.argv); name != "" {
+			cmdline.Notify("warning: --max-pause pauses only the %s client; the work that it starts continues without the lock, so fence its writes", name)
+		}
 	}
 	process, err := s.Start(command)
 	if err != nil {
@@ -154,8 +158,8 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 				process.Suspend(e.Stopped)
 			case e.Slow != "":
 				cmdline.Notify("waiting for killed %s to exit", e.Slow)
-			case e.Paused, e.Resumed:
-				r.reportPause(lock, e.Paused)
+			default:
+				r.reportPause(lock, e)
 			}
 		case <-process.Done():
 			return process.Wait()
@@ -218,6 +222,9 @@ func (r *runner) lostExit(lock *client.Lock, cause error) error {
 		cause = fmt.Errorf("%s reached the maximum hold time of %v", lockNoun(lock), lock.AtMost())
 	}
 	var lost *client.LostError
+	if r.wasCutOff && isExpired(cause) {
+		cause = fmt.Errorf("%w while this machine could not reach a server: check its network", cause)
+	}
 	if authErr := r.authError.Load(); authErr != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
 		why, renew := authErr.Message, r.access.renewalAdvice()
 		if authErr.Reason == auth.TokenUnknown { // the token was valid when the lock was granted

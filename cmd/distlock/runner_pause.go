@@ -4,8 +4,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -27,17 +31,51 @@ func (r *runner) pauseLimit(lock *client.Lock) time.Duration {
 	return r.maxPause
 }
 
-// reportPause handles the event for a pause or a resumption.
-func (r *runner) reportPause(lock *client.Lock, isPaused bool) {
+// reportPause handles the events about pauses.
+func (r *runner) reportPause(lock *client.Lock, e supervise.Event) {
 	switch {
 	case r.maxPause == 0: // an enclosing run reports it
-	case isPaused:
-		r.pausedAt = time.Now()
+	case e.Untraced != "":
+		cmdline.Notify("warning: cannot trace %s, so a pause uses SIGSTOP: SIGCONT from another process can let it run briefly without the lock",
+			output.Printable(e.Untraced))
+	case e.Unpausable != "":
+		cmdline.Notify("cannot pause %s; terminating the command, because %s could not be renewed", output.Printable(e.Unpausable), lockNoun(lock))
+	case e.Paused:
+		r.pausedAt, r.wasCutOff = time.Now(), lock.Remaining() > 0
 		cmdline.Notify("paused the command, because %s could not be renewed; waiting up to %s for a server", lockNoun(lock), output.Duration(r.maxPause))
-	default:
+	case e.Resumed:
 		cmdline.Notify("resumed the command after %s: %s still held with token %s", output.Duration(time.Since(r.pausedAt)), lockSubject(lock), lock.Token())
-		r.pausedAt = time.Time{}
+		r.pausedAt, r.wasCutOff = time.Time{}, false
 	}
+}
+
+// isExpired reports whether an error says no more than that the lock has expired.
+func isExpired(err error) bool {
+	lost, ok := errors.AsType[*client.LostError](err)
+	return ok && lost.Cause == client.CauseExpired && lost.Reason == ""
+}
+
+var (
+	// remoteClients start work outside their own process tree.
+	remoteClients = []string{"docker", "podman", "ssh", "srun", "kubectl"}
+	// wrappers run a command that their arguments name.
+	wrappers = []string{"sh", "bash", "dash", "zsh", "env", "nice", "ionice", "nohup", "setsid", "timeout", "time", "flock", "script", "su", "runuser", "sudo"}
+)
+
+// remoteClient returns the name of the remote client that a command line appears to run, or "".
+func remoteClient(argv []string) string {
+	words := []string{filepath.Base(argv[0])}
+	if slices.Contains(wrappers, words[0]) {
+		words = strings.FieldsFunc(strings.Join(argv, " "), func(r rune) bool { return strings.ContainsRune(" \t\n;&|()", r) })
+	}
+	for _, word := range words {
+		dir, name := filepath.Split(word)
+		isProgram := dir == "" || strings.HasSuffix(dir, "bin/")
+		if isProgram && slices.Contains(remoteClients, name) {
+			return name
+		}
+	}
+	return ""
 }
 
 // endsPause reports whether a signal ends the run, because the paused command cannot handle it.

@@ -16,6 +16,7 @@ import (
 const (
 	watchdogCommand = "__guard" // nested runs of different releases recognize each other by it
 	beginCommand    = "__begin" // the command's process before it execs
+	probeCommand    = "__probe" // finds out whether tracing is allowed
 )
 
 // init turns this process into a helper if it was started as one. Doing that here saves the several
@@ -26,6 +27,8 @@ func init() {
 		os.Exit(watchdogMain(os.Args[2:]))
 	case len(os.Args) > 1 && os.Args[1] == beginCommand:
 		os.Exit(beginMain(os.Args[2:]))
+	case len(os.Args) > 1 && os.Args[1] == probeCommand:
+		syscall.Exit(probeMain())
 	}
 }
 

@@ -3,21 +3,25 @@
 package supervise
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"syscall"
 	"time"
 )
 
-// With Command.MaxPause, the watchdog stops the command and its descendants instead of terminating them, and
-// continues them once the deadline is far enough away again. A fork can outrun SIGSTOP, so the watchdog makes
-// passes until one finds nothing that runs and nothing new. It then keeps polling, because anybody can send SIGCONT.
+// With Command.MaxPause, the watchdog pauses the command and its descendants instead of terminating them, and
+// resumes them once the deadline is far enough away again. The tracer holds every process that it can, and the
+// others get SIGSTOP. A fork can outrun both, so the watchdog makes passes until one finds nothing that runs and
+// nothing new. It then keeps polling, because anybody can undo a SIGSTOP, and a blocked fork can still finish.
 
 const (
 	// pausePoll is the shortest time between two checks that everything is still stopped.
 	pausePoll = 20 * time.Millisecond
 	// minStopPasses gives processes a chance to stop even if the watchdog itself was late.
 	minStopPasses = 20
+	// recheckTime is how long after a pause with SIGSTOP the watchdog continues processes that stop again.
+	recheckTime = 5 * time.Second
 )
 
 // runState says whether a process can execute its own code.
@@ -25,19 +29,22 @@ type runState int
 
 const (
 	running runState = iota + 1
-	blocked          // in the kernel, where a signal cannot interrupt it; a pending SIGSTOP takes effect before it returns
+	blocked          // in the kernel, where nothing can interrupt it; a pending stop takes effect before it returns
 	stopped          // or dead
 )
 
 // member is a descendant during a pause.
 type member struct {
 	process
-	state runState
-	// A process that has not fully stopped is stopping if SIGSTOP is pending, or has stopped one of its threads. SIGCONT undoes both.
+	state    runState
+	isDenied bool // the watchdog may not signal it
+	// A process that has not fully stopped is stopping if SIGSTOP is pending, or one of its threads has stopped.
 	isStopping bool
 	// A nested run's watchdog keeps running, and pauses its own descendants when asked to. Only it knows whether they may continue.
 	isWatchdog, isUnderWatchdog bool
 }
+
+func (m member) describe() string { return fmt.Sprintf("process %d (%s)", m.pid, m.name) }
 
 // isHeld reports whether SIGSTOP has taken effect, or is certain to.
 func (m member) isHeld() bool { return m.state == stopped || m.isStopping }
@@ -50,123 +57,204 @@ func (m member) continuedSince(before member) bool {
 	return before.isStopping && !m.isHeld()
 }
 
-// pause is the watchdog's state from the first SIGSTOP until the command continues.
+// method is how the watchdog pauses a process.
+type method int
+
+const (
+	undecided method = iota
+	byTracer
+	bySignal
+)
+
+// pause is the watchdog's state from the first pass until the command resumes.
 type pause struct {
 	until      time.Duration  // when the command is killed; see bootNow
 	last       map[int]member // by PID, as the last pass found them
+	methods    map[int]method // by PID
 	wasStopped map[int]bool   // by PID: stopped by somebody else before the pause
 	passes     int
 	nextPass   time.Duration // the delay before the next pass
 	isComplete bool          // all descendants have stopped
-	isEnclosed bool          // an enclosing run is paused, so the command must not continue
+	obstacle   string        // the process that the last pass could not pause
 }
 
-// canPause reports whether the command may be paused instead of terminated. A suspended command is not,
+// mayPause reports whether the command may be paused instead of terminated. A suspended command is not,
 // because the shell would continue it.
-func (w *watchdog) canPause() bool {
-	if w.maxPause == 0 || !w.started || w.sentTerm {
-		return false
-	}
-	return !w.isCommandStopped()
-}
+func (w *watchdog) mayPause() bool { return w.maxPause > 0 && w.started && !w.isCommandStopped() }
 
-// beginPause begins a pause, unless one has begun. It signals at once, because forks make each further walk longer.
 func (w *watchdog) beginPause() {
-	if w.pause != nil {
-		return
-	}
-	w.pause = &pause{until: math.MaxInt64, wasStopped: map[int]bool{}}
+	w.pause = &pause{until: math.MaxInt64, methods: map[int]method{}, wasStopped: map[int]bool{}}
 	if w.maxPause > 0 { // otherwise the supervisor decides, once the enclosing run has continued it
 		w.pause.until = bootNow() + w.maxPause
 	}
-	members := w.members()
-	for _, m := range members {
-		w.pause.wasStopped[m.pid] = m.stopped
-	}
-	w.signalMembers(members, stopSignal)
 }
 
-// checkPause makes one pass, and then continues or kills the command if it is time to.
-func (w *watchdog) checkPause() {
-	z := w.pause
-	began := bootNow()
-	isQuiet, wasContinued := w.stopMembers()
-	if isQuiet && !z.isComplete {
+// checkPause makes one pass.
+func (w *watchdog) checkPause() pauseState {
+	z, began := w.pause, bootNow()
+	members := w.members()
+	if i := slices.IndexFunc(members, func(m member) bool { return m.isDenied }); i >= 0 {
+		z.obstacle, z.nextPass = members[i].describe(), pausePoll
+		return denied
+	}
+	z.obstacle = ""
+	allHeld := w.holdMembers(members)
+	isQuiet, wasContinued := z.compare(members)
+	if allHeld && isQuiet && !z.isComplete {
 		z.isComplete = true
 		w.send("paused\n")
 	}
 	z.passes++
 	z.nextPass = max(pauseAfter(z.passes), time.Millisecond)
-	if z.isComplete {
-		z.nextPass = max(pausePoll, min(10*(bootNow()-began), time.Second))
-	}
-	isTooLate := untilKill(w.remaining(), w.ttl) <= 0 && z.passes > minStopPasses
 	switch {
 	case wasContinued:
-		w.failPause(PauseContinued)
-	case bootNow() >= z.until:
-		w.failPause(PauseTimedOut)
-	case untilTerm(w.remaining(), w.ttl) > 0 && !z.isEnclosed:
-		w.resume()
-	case !z.isComplete && isTooLate:
-		w.failPause(PauseIncomplete)
+		return continued
+	case z.isComplete:
+		z.nextPass = max(pausePoll, min(10*(bootNow()-began), time.Second))
+		return paused
+	case !allHeld && z.passes > minStopPasses:
+		return escaping
 	}
+	return stopping
 }
 
-// stopMembers sends SIGSTOP to the descendants that have not stopped. isQuiet reports that none of them runs,
-// and that none has changed since the last pass, so none can have a child that this pass missed.
-func (w *watchdog) stopMembers() (isQuiet, wasContinued bool) {
-	z, members := w.pause, w.members()
+// compare records the members of a pass. isQuiet reports that none of them runs, and that none has changed since
+// the last pass, so none can have a child that this pass missed.
+func (z *pause) compare(members []member) (isQuiet, wasContinued bool) {
 	found := make(map[int]member, len(members))
 	isQuiet = z.passes > 0
-	allHeld := true
 	for _, m := range members {
 		before := z.last[m.pid]
 		found[m.pid] = m
+		if z.passes == 0 {
+			z.wasStopped[m.pid] = m.stopped
+		}
 		if m.state == running || m.state != before.state {
 			isQuiet = false
 		}
-		if z.isComplete && m.continuedSince(before) && !m.isUnderWatchdog {
+		if z.isComplete && z.methods[m.pid] == bySignal && m.continuedSince(before) {
 			wasContinued = true
 		}
-		allHeld = allHeld && m.isHeld()
 	}
 	z.last = found
-	if !isQuiet || !allHeld {
-		w.signalMembers(members, stopSignal)
-	}
 	return isQuiet, wasContinued
 }
 
-// stopSignal returns the signal that pauses a member, or 0 if it needs none.
-func stopSignal(m member) syscall.Signal {
-	switch {
-	case m.isUnderWatchdog:
-	case m.isWatchdog:
-		return pauseSignal
-	case m.state != stopped:
-		return syscall.SIGSTOP
+// holdMembers pauses the members that need it. It reports whether all of them were already certain to stop.
+func (w *watchdog) holdMembers(members []member) (allHeld bool) {
+	z := w.pause
+	refused, allHeld := w.traceMembers(members)
+	nestedAreHeld := !slices.ContainsFunc(members, func(m member) bool { return m.isUnderWatchdog && m.state == running && !m.isStopping })
+	for _, m := range members {
+		_, isKnown := z.last[m.pid]
+		if !isKnown || (z.methods[m.pid] == bySignal && !m.isHeld()) {
+			allHeld = false
+		}
 	}
-	return 0
+	w.signalMembers(members, func(m member) syscall.Signal {
+		switch {
+		case m.isWatchdog && !m.isUnderWatchdog && (!z.isComplete || !nestedAreHeld):
+			return pauseSignal
+		case refused[m.pid] && !m.stopped: // another tracer may have stopped it only for a moment
+			return syscall.SIGSTOP
+		case z.methods[m.pid] == bySignal && m.state != stopped:
+			return syscall.SIGSTOP
+		}
+		return 0
+	})
+	return allHeld && nestedAreHeld
 }
 
-// resume ends the pause. Children continue first, so that no parent sees them stopped.
+// traceMembers passes members to the tracer, and records the method for each. refused lists by PID those that
+// have just turned out to need SIGSTOP. allHeld reports that the tracer had nothing left to do.
+func (w *watchdog) traceMembers(members []member) (refused map[int]bool, allHeld bool) {
+	z := w.pause
+	wanted := slices.DeleteFunc(slices.Clone(members), func(m member) bool {
+		isDone := z.methods[m.pid] == byTracer && m.state == stopped
+		return isDone || m.isWatchdog || m.isUnderWatchdog || z.methods[m.pid] == bySignal
+	})
+	result, ok := w.tracer.hold(wanted, members)
+	if !ok {
+		return nil, false
+	}
+	for _, m := range wanted {
+		z.methods[m.pid] = byTracer
+		if result.refused[m.pid] {
+			z.methods[m.pid] = bySignal
+			w.reportUntraced(m.describe())
+		}
+	}
+	return result.refused, !result.seizedAny
+}
+
+// traceResult is what the tracer has done in one pass.
+type traceResult struct {
+	seizedAny bool
+	refused   map[int]bool // by PID: cannot be traced
+}
+
+// reportUntraced tells the supervisor about the first process that needs SIGSTOP.
+func (w *watchdog) reportUntraced(what string) {
+	if !w.reportedUntraced {
+		w.reportedUntraced = true
+		w.send("untraced %q\n", what)
+	}
+}
+
+// resumption is the watchdog's state from the end of a pause until all descendants certainly run again.
+type resumption struct {
+	recheckUntil time.Duration // see bootNow; 0 if no process got SIGSTOP
+	wasStopped   map[int]bool  // see pause
+}
+
+// resume ends the pause. Children get SIGCONT first, so that their parents are unlikely to see them stopped.
 func (w *watchdog) resume() {
-	members := w.members()
+	z, members := w.pause, w.members()
+	w.pause, w.resumption = nil, &resumption{wasStopped: z.wasStopped}
 	slices.Reverse(members)
 	w.signalMembers(members, func(m member) syscall.Signal {
 		switch {
-		case m.isUnderWatchdog, w.pause.wasStopped[m.pid]:
-			return 0
-		case m.isWatchdog:
+		case m.isWatchdog && !m.isUnderWatchdog:
 			return resumeSignal
+		case z.methods[m.pid] == bySignal && !z.wasStopped[m.pid]:
+			w.resumption.recheckUntil = bootNow() + recheckTime
+			return syscall.SIGCONT
 		}
-		return syscall.SIGCONT
+		return 0
 	})
-	if w.pause.isComplete {
-		w.send("resumed\n")
+	w.checkResumption()
+}
+
+// checkResumption releases the threads that were blocked in the kernel until now. It also continues processes that
+// have stopped again: script and su stop themselves when they learn that their child got SIGSTOP.
+func (w *watchdog) checkResumption() {
+	allReleased := w.tracer.release()
+	if !w.isRechecking() {
+		if allReleased {
+			w.resumption = nil
+		}
+		return
 	}
-	w.pause = nil
+	w.signalMembers(w.members(), func(m member) syscall.Signal {
+		if m.stopped && !m.isUnderWatchdog && !w.resumption.wasStopped[m.pid] {
+			return syscall.SIGCONT
+		}
+		return 0
+	})
+}
+
+func (w *watchdog) isRechecking() bool {
+	return w.resumption != nil && bootNow() < w.resumption.recheckUntil
+}
+
+// giveUpPause treats the command as if it had no MaxPause.
+func (w *watchdog) giveUpPause() {
+	if !w.sentTerm {
+		w.send("unpausable %q\n", w.pause.obstacle)
+	}
+	w.isEnclosed = false
+	w.resume()
+	w.sendTerm()
 }
 
 func (w *watchdog) failPause(why PauseFailure) {
@@ -179,22 +267,4 @@ func (w *watchdog) killPaused() {
 	members := w.members()
 	slices.Reverse(members)
 	w.signalMembers(members, func(member) syscall.Signal { return syscall.SIGKILL })
-}
-
-// requirePause runs in the supervisor. It kills the command if the watchdog has not paused it by the deadline. It
-// looks twice, because this process may have been stopped with the watchdog's message unread.
-func (p *Process) requirePause() {
-	for wasOverdue := false; ; {
-		select {
-		case <-p.done:
-			return
-		case <-p.clock.After(p.command.Left() + watchdogGrace):
-		}
-		isOverdue := p.command.Left() <= 0 && !p.isPaused.Load()
-		if isOverdue && wasOverdue {
-			p.Kill()
-			return
-		}
-		wasOverdue = isOverdue
-	}
 }

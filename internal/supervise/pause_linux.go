@@ -19,6 +19,8 @@ const (
 	resumeSignal = syscall.Signal(41)
 )
 
+const canEverTrace = true
+
 // notifyEnclosing relays the requests of an enclosing run's watchdog.
 func notifyEnclosing(to chan<- os.Signal) { signal.Notify(to, pauseSignal, resumeSignal) }
 
@@ -35,6 +37,7 @@ func (*watchdog) members() []member {
 	watched := map[int]bool{} // by PID: a nested watchdog, or under one
 	for _, p := range descendantsAndZombies() {
 		m := member{process: p, state: stopped, isWatchdog: p.runsWatchdog(), isUnderWatchdog: watched[p.parent]}
+		m.isDenied = !p.zombie && syscall.Kill(p.pid, 0) == syscall.EPERM
 		if !m.isWatchdog {
 			m.state = p.runState()
 			m.isStopping = m.state != stopped && p.isStopping()
@@ -55,20 +58,33 @@ func (p process) runsWatchdog() bool {
 	return len(args) > 1 && args[1] == watchdogCommand
 }
 
-// threadStates returns the state letter of each thread, as in proc_pid_stat(5), with '?' for one that cannot be read.
-func (p process) threadStates() string {
-	dir := "/proc/" + strconv.Itoa(p.pid) + "/task/"
-	threads, _ := os.ReadDir(dir)
-	var states []byte
-	for _, thread := range threads {
-		stat, _ := os.ReadFile(dir + thread.Name() + "/stat")
-		if at := bytes.LastIndexByte(stat, ')') + 2; at < len(stat) {
-			states = append(states, stat[at])
-		} else {
-			states = append(states, '?')
+// threads returns the IDs of the process's threads.
+func (p process) threads() (ids []int) {
+	entries, _ := os.ReadDir("/proc/" + strconv.Itoa(p.pid) + "/task")
+	for _, entry := range entries {
+		if id, err := strconv.Atoi(entry.Name()); err == nil {
+			ids = append(ids, id)
 		}
 	}
-	return cmp.Or(string(states), "?")
+	return ids
+}
+
+// threadState returns a thread's state letter, as in proc_pid_stat(5), or "?" if it cannot be read.
+func (p process) threadState(thread int) string {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", p.pid, thread))
+	if at := bytes.LastIndexByte(stat, ')') + 2; at < len(stat) {
+		return string(stat[at])
+	}
+	return "?"
+}
+
+// threadStates returns the state letters of all threads.
+func (p process) threadStates() string {
+	var states strings.Builder
+	for _, thread := range p.threads() {
+		states.WriteString(p.threadState(thread))
+	}
+	return cmp.Or(states.String(), "?")
 }
 
 // runState returns the state of the most active thread. A process that cannot be read counts as running.
@@ -98,13 +114,18 @@ func (p process) isStopping() bool {
 
 // signalMembers sends each member the signal that choose returns, unless that is 0.
 func (*watchdog) signalMembers(members []member, choose func(member) syscall.Signal) {
-	family := make([]process, len(members))
-	for i, m := range members {
-		family[i] = m.process
-	}
+	family := processesOf(members)
 	for _, m := range members {
 		if sig := choose(m); sig != 0 {
 			_ = m.send(family, sig) // the next pass finds a process that did not get it
 		}
 	}
+}
+
+func processesOf(members []member) []process {
+	list := make([]process, len(members))
+	for i, m := range members {
+		list[i] = m.process
+	}
+	return list
 }

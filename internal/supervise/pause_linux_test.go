@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"os"
 	"os/signal"
@@ -11,6 +12,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -33,8 +35,17 @@ type pausedScript struct {
 // would then send it SIGHUP and SIGCONT whenever another test's supervised command exits.
 var ownGroup = &syscall.SysProcAttr{Setpgid: true}
 
+// withoutTracing makes a watchdog use SIGSTOP, as on a system that forbids tracing.
+func withoutTracing(w *watchdog) { w.tracer.isProbed, w.reportedUntraced = true, true }
+
+// forEachMethod runs a test with tracing and with SIGSTOP.
+func forEachMethod(t *testing.T, test func(t *testing.T, method func(*watchdog))) {
+	t.Run("traced", func(t *testing.T) { test(t, func(*watchdog) {}) })
+	t.Run("signaled", func(t *testing.T) { test(t, withoutTracing) })
+}
+
 // pauseScript starts the watchdog once the script has printed a PID.
-func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScript {
+func pauseScript(t *testing.T, script string, options ...func(*watchdog)) *pausedScript {
 	t.Helper()
 	if err := adoptOrphans(); err != nil {
 		t.Fatal(err)
@@ -45,11 +56,17 @@ func pauseScript(t *testing.T, maxPause time.Duration, script string) *pausedScr
 	}
 	to, output := outputFIFO(t)
 	s := &pausedScript{T: t, dir: t.TempDir(), output: output, commands: os.NewFile(uintptr(ours[1]), "")}
-	s.messages = bufio.NewScanner(os.NewFile(uintptr(ours[0]), ""))
+	if err := unix.SetNonblock(ours[0], true); err != nil {
+		t.Fatal(err)
+	}
+	s.messages = scanLines(t, os.NewFile(uintptr(ours[0]), ""))
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
-	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: maxPause, started: true, from: pipe(theirs[0])}
+	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: time.Hour, started: true, from: pipe(theirs[0])}
 	w.to = os.NewFile(uintptr(theirs[1]), "")
+	for _, option := range options {
+		option(w)
+	}
 	attr := &syscall.ProcAttr{Dir: s.dir, Env: os.Environ(), Files: stdio, Sys: ownGroup}
 	if w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr); err != nil {
 		t.Fatal(err)
@@ -81,11 +98,42 @@ func (s *pausedScript) expect(messages ...string) {
 	s.Helper()
 	for _, want := range messages {
 		s.messages.Scan()
-		for strings.HasPrefix(s.messages.Text(), "slow ") {
+		for strings.HasPrefix(s.messages.Text(), "slow ") || strings.HasPrefix(s.messages.Text(), "leftovers ") {
 			s.messages.Scan()
 		}
-		if got := s.messages.Text(); got != want {
+		if got := s.messages.Text(); !strings.HasPrefix(got, want) {
 			s.Fatalf("the watchdog sent %q, want %q", got, want)
+		}
+	}
+}
+
+// renew moves the deadline, and waits until the watchdog has resumed the script.
+func (s *pausedScript) renew() {
+	s.Helper()
+	s.send("deadline %d", bootNow()+time.Hour)
+	s.expect("resumed")
+}
+
+func (s *pausedScript) create(name string) {
+	s.Helper()
+	if err := os.WriteFile(filepath.Join(s.dir, name), nil, 0o600); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *pausedScript) expectOutput(want string) {
+	s.Helper()
+	s.output.Scan()
+	if got := s.output.Text(); got != want {
+		s.Fatalf("the script printed %q, want %q", got, want)
+	}
+}
+
+func (s *pausedScript) signal(pid int, signals ...syscall.Signal) {
+	s.Helper()
+	for _, sig := range signals {
+		if err := syscall.Kill(pid, sig); err != nil {
+			s.Fatal(err)
 		}
 	}
 }
@@ -93,7 +141,7 @@ func (s *pausedScript) expect(messages ...string) {
 func (s *pausedScript) expectNoneRunning() {
 	s.Helper()
 	for _, m := range new(watchdog).members() {
-		if m.state == running && !m.isStopping { // a blocked process runs in the kernel before it stops
+		if m.state == running && !m.isStopping && !isTraced(m.pid) { // a blocked process runs in the kernel before it stops
 			s.Fatalf("%s is running during the pause", m.process)
 		}
 	}
@@ -101,12 +149,17 @@ func (s *pausedScript) expectNoneRunning() {
 
 const killedByWatchdog = "exit 137 9 false true"
 
+func isTraced(pid int) bool {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return err == nil && !strings.Contains(string(status), "TracerPid:\t0\n")
+}
+
 // TestPauseStopsEveryDescendant pauses processes that fork all the time, also in other sessions and as orphans.
 func TestPauseStopsEveryDescendant(t *testing.T) {
-	for range 10 {
-		t.Run("", func(t *testing.T) {
-			s := pauseScript(t, time.Hour, `forks='while :; do (sleep 0.05 &); /bin/true; done'
-sh -c "$forks" & setsid sh -c "$forks" & (setsid sh -c "$forks" &); echo $$; wait`)
+	for range 5 {
+		forEachMethod(t, func(t *testing.T, method func(*watchdog)) {
+			s := pauseScript(t, `forks='while :; do (sleep 0.05 &); /bin/true; done'
+sh -c "$forks" & setsid sh -c "$forks" & (setsid sh -c "$forks" &); echo $$; wait`, method)
 			s.expect("paused")
 			s.expectNoneRunning()
 		})
@@ -114,38 +167,110 @@ sh -c "$forks" & setsid sh -c "$forks" & (setsid sh -c "$forks" &); echo $$; wai
 }
 
 func TestPauseEndsWithRenewal(t *testing.T) {
-	s := pauseScript(t, time.Hour, `sleep 1000 & stopped=$!; kill -STOP $stopped
+	forEachMethod(t, func(t *testing.T, method func(*watchdog)) {
+		s := pauseScript(t, `sleep 1000 & stopped=$!; kill -STOP $stopped
 until grep -q stopped /proc/$stopped/status; do sleep 0.01; done
-setsid sh -c "echo $stopped; until test -e go; do sleep 0.01; done; echo continued" & wait`)
-	s.expect("paused")
-	if err := os.WriteFile(filepath.Join(s.dir, "go"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	s.send("signal %d", syscall.SIGCONT) // neither of these may continue the script
-	s.send("deadline %d", bootNow()+time.Hour/4)
-	for { // wait until the watchdog has read them
-		if unread, _ := unix.IoctlGetInt(int(s.commands.Fd()), unix.TIOCINQ); unread == 0 {
-			break
+setsid sh -c "echo $stopped; until test -e go; do sleep 0.01; done; echo continued" & wait`, method)
+		s.expect("paused")
+		s.create("go")
+		s.send("signal %d", syscall.SIGCONT) // neither of these may continue the script
+		s.send("deadline %d", bootNow()+time.Hour/4)
+		for { // wait until the watchdog has read them
+			if unread, _ := unix.IoctlGetInt(int(s.commands.Fd()), unix.TIOCINQ); unread == 0 {
+				break
+			}
 		}
+		s.expectNoneRunning()
+		s.renew()
+		s.expectOutput("continued")
+		state := "R"
+		for state == "R" { // a thread that the tracer has released runs in the kernel before it stops again
+			state = process{pid: s.pid}.threadStates()
+		}
+		if state != "T" {
+			t.Errorf("a process that was stopped before the pause has state %s, want T", state)
+		}
+	})
+}
+
+// TestSignalsWaitForResumption sends what timeout and systemd send.
+func TestSignalsWaitForResumption(t *testing.T) {
+	s := pauseScript(t, `trap 'echo handler; exit 3' TERM; echo $$; sleep 1000 & wait`)
+	s.expect("paused")
+	s.signal(s.pid, syscall.SIGTERM, syscall.SIGCONT)
+	if state := (process{pid: s.pid}).threadStates(); state != "t" {
+		t.Errorf("state after SIGTERM and SIGCONT = %s, want t", state)
 	}
-	s.expectNoneRunning()
-	s.send("deadline %d", bootNow()+time.Hour)
-	s.expect("resumed")
-	if s.output.Scan(); s.output.Text() != "continued" {
-		t.Errorf("the script printed %q, want it to continue", s.output.Text())
-	}
-	if p, _ := readProcess(s.pid); !p.stopped {
-		t.Error("the watchdog continued a process that was stopped before the pause")
+	s.renew()
+	s.expectOutput("handler")
+}
+
+// TestWrappersRunAfterPause covers programs that react when their child stops, or that already trace it.
+func TestWrappersRunAfterPause(t *testing.T) {
+	const job = `sh -c "echo \$\$; until test -e go; do sleep 0.01; done; echo continued" >&3`
+	for name, row := range map[string]struct{ script, first string }{
+		"script":      {`SHELL=/bin/sh script -qec '` + job + `' /dev/null </dev/null`, ""},
+		"job control": {`bash -c 'set -m; ` + job + `; exit'`, ""},
+		"strace":      {`strace -f -o /dev/null ` + job, "untraced "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachMethod(t, func(t *testing.T, method func(*watchdog)) {
+				var isQuiet bool
+				s := pauseScript(t, "exec 3>&1; "+row.script, method, func(w *watchdog) { isQuiet = w.reportedUntraced })
+				if row.first != "" && !isQuiet {
+					s.expect(row.first)
+				}
+				s.expect("paused")
+				s.create("go")
+				s.renew()
+				s.expectOutput("continued")
+				s.expect("exit 0 ")
+			})
+		})
 	}
 }
 
-func TestContinuedProcessEndsPause(t *testing.T) {
-	s := pauseScript(t, time.Hour, `setsid sh -c 'echo $$; exec sleep 1000' & wait`)
+// TestProcessThatStopsItselfIsContinued imitates what su does when it learns that its child was stopped.
+func TestProcessThatStopsItselfIsContinued(t *testing.T) {
+	s := pauseScript(t, `echo $$; until test -e go; do sleep 0.01; done; kill -STOP $$; echo continued`, withoutTracing)
 	s.expect("paused")
-	if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
+	s.create("go")
+	s.renew()
+	s.expectOutput("continued")
+	s.expect("exit 0 ")
+}
+
+func TestCtrlZAfterPauseIsReported(t *testing.T) {
+	s := pauseScript(t, `echo $$; until test -e go; do sleep 0.01; done; exec env --default-signal sh -c 'kill -TSTP $$'`, withoutTracing)
+	s.expect("paused")
+	s.create("go")
+	s.renew()
+	s.expect(fmt.Sprint("stopped ", int(syscall.SIGTSTP)))
+	s.send("signal %d", syscall.SIGKILL)
+	s.expect("exit 137 ")
+}
+
+func TestContinuedProcessEndsPause(t *testing.T) {
+	s := pauseScript(t, `setsid sh -c 'echo $$; exec sleep 1000' & wait`, withoutTracing)
+	s.expect("paused")
+	s.signal(s.pid, syscall.SIGCONT)
 	s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByWatchdog)
+}
+
+// TestStuckTracer imitates a PTRACE_SEIZE that waits for a hung disk. The command must not outlast its deadline.
+func TestStuckTracer(t *testing.T) {
+	for left, want := range map[time.Duration][]string{
+		time.Hour / 7:  {"unpausable ", "exit 3 0 true false"},
+		time.Hour / 25: {fmt.Sprint("pause-failed ", PauseIncomplete), killedByWatchdog},
+	} {
+		t.Run(left.String(), func(t *testing.T) {
+			s := pauseScript(t, `trap 'exit 3' TERM; echo $$; while :; do sleep 0.01; done`, func(w *watchdog) {
+				w.deadline = bootNow() + left
+				w.tracer.run(func() { <-t.Context().Done() })
+			})
+			s.expect(want...)
+		})
+	}
 }
 
 // blockedEnv makes the test binary leave an orphan that is blocked in the kernel, and print its PID.
@@ -181,18 +306,21 @@ func forkBlocked() int {
 // pending SIGSTOP without changing its state.
 func TestBlockedProcess(t *testing.T) {
 	script := fmt.Sprintf("%s=1 /proc/%d/exe; exec sleep 1000", blockedEnv, os.Getpid())
-	t.Run("renewed", func(t *testing.T) {
-		s := pauseScript(t, time.Hour, script)
+	forEachMethod(t, func(t *testing.T, method func(*watchdog)) {
+		s := pauseScript(t, script, method)
 		s.expect("paused")
-		s.send("deadline %d", bootNow()+time.Hour)
-		s.expect("resumed")
+		s.renew()
+		s.signal(children(s.pid)[0], syscall.SIGKILL) // which unblocks it
+		for began := time.Now(); (process{pid: s.pid}).threadStates() != "S"; runtime.Gosched() {
+			if time.Since(began) > hangTimeout {
+				t.Fatal("a process that was blocked during the pause does not run again")
+			}
+		}
 	})
 	t.Run("continued", func(t *testing.T) {
-		s := pauseScript(t, time.Hour, script)
+		s := pauseScript(t, script, withoutTracing)
 		s.expect("paused")
-		if err := syscall.Kill(s.pid, syscall.SIGCONT); err != nil {
-			t.Fatal(err)
-		}
+		s.signal(s.pid, syscall.SIGCONT)
 		s.expect(fmt.Sprint("pause-failed ", PauseContinued), killedByWatchdog)
 	})
 }
@@ -208,6 +336,8 @@ func TestBlockedProcessIsStoppedAgain(t *testing.T) {
 	output.Scan()
 	killAndWait(parent)
 	w := &watchdog{}
+	withoutTracing(w)
+	defer w.tracer.close()
 	defer func() {
 		w.kill()
 		for done := false; !done; {
@@ -220,13 +350,14 @@ func TestBlockedProcessIsStoppedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.beginPause()
-	for isQuiet := false; !isQuiet; w.pause.passes++ {
-		isQuiet, _ = w.stopMembers()
+	for w.checkPause() != paused {
+		runtime.Gosched()
 	}
+	w.pause.isComplete = false
 	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	w.stopMembers()
+	w.checkPause()
 	if orphan := (process{pid: pid}); !orphan.isStopping() {
 		t.Error("the watchdog did not repeat a SIGSTOP that was canceled")
 	}
@@ -234,8 +365,8 @@ func TestBlockedProcessIsStoppedAgain(t *testing.T) {
 
 // TestPausedProcessesDieWithoutRunning has a process group that the kernel would continue if its parent died first.
 func TestPausedProcessesDieWithoutRunning(t *testing.T) {
-	s := pauseScript(t, time.Hour, `setsid bash -c 'set -m; sh -c "trap \">ran\" HUP CONT; echo \$\$; while :; do :; done" &
-for i in $(seq 50); do sleep 1000 & done; wait' & wait`)
+	s := pauseScript(t, `setsid bash -c 'set -m; sh -c "trap \">ran\" HUP CONT; echo \$\$; while :; do :; done" &
+for i in $(seq 50); do sleep 1000 & done; wait' & wait`, withoutTracing)
 	s.expect("paused")
 	s.send("kill 0")
 	s.expect(killedByWatchdog)
@@ -245,7 +376,7 @@ for i in $(seq 50); do sleep 1000 & done; wait' & wait`)
 }
 
 func TestPauseTimesOut(t *testing.T) {
-	s := pauseScript(t, time.Nanosecond, `echo $$; exec sleep 1000`)
+	s := pauseScript(t, `echo $$; exec sleep 1000`, func(w *watchdog) { w.maxPause = time.Nanosecond })
 	s.expect(fmt.Sprint("pause-failed ", PauseTimedOut), killedByWatchdog)
 }
 
@@ -259,24 +390,58 @@ func TestSuspendedCommandIsNotPaused(t *testing.T) {
 	if _, err := syscall.Wait4(pid, nil, syscall.WUNTRACED, nil); err != nil {
 		t.Fatal(err)
 	}
-	if w := (&watchdog{maxPause: time.Hour, started: true, pid: pid}); w.canPause() {
-		t.Error("canPause = true, want false for a stopped command")
+	if w := (&watchdog{maxPause: time.Hour, started: true, pid: pid}); w.mayPause() {
+		t.Error("mayPause = true, want false for a stopped command")
 	}
 }
 
 // TestSupervisorKillsUnpausedCommand covers a watchdog that has not paused the command by the deadline.
 func TestSupervisorKillsUnpausedCommand(t *testing.T) {
-	_, p, _ := startProcessTree(t)
+	s, err := New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
 	clock := clockwork.NewFakeClock()
-	overdue := &Process{control: p.control, pipes: p.pipes, done: p.done, clock: clock, command: Command{Left: func() time.Duration { return 0 }}}
-	go overdue.requirePause()
+	s.clock = clock
+	var left atomic.Int64
+	left.Store(int64(time.Hour)) // the watchdog keeps this deadline
+	p, err := s.Start(Command{
+		Path: "/bin/sh", Args: []string{"sh", "-c", "exec sleep 1000"}, Env: os.Environ(), TTL: time.Hour,
+		Left: func() time.Duration { return time.Duration(left.Load()) }, MaxPause: func() time.Duration { return time.Hour },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	left.Store(0)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
+	defer cancel()
 	for range 2 {
-		if err := clock.BlockUntilContext(t.Context(), 1); err != nil {
-			t.Fatal(err)
+		if err := clock.BlockUntilContext(ctx, 1); err != nil {
+			t.Error("the supervisor does not watch the deadline")
+			p.Kill()
+			break
 		}
-		clock.Advance(watchdogGrace)
+		clock.Advance(2 * time.Hour)
 	}
 	if got, err := p.Wait(); err != nil || !got.Killed {
 		t.Errorf("Wait = %+v, %v; want a killed command", got, err)
+	}
+}
+
+// TestDeadlineFileIsRefreshedBeforeResumption reads the file right after the watchdog has got the new deadline.
+func TestDeadlineFileIsRefreshedBeforeResumption(t *testing.T) {
+	var text []byte
+	p := &Process{}
+	p.command = Command{Left: func() time.Duration { return time.Hour }, MaxPause: func() time.Duration {
+		text, _ = os.ReadFile(p.deadline.path)
+		return time.Hour
+	}}
+	p.deadline.write(-time.Hour)
+	defer p.deadline.remove()
+	p.isPaused.Store(true)
+	p.sendDeadline()
+	if deadline, err := time.Parse(time.RFC3339Nano, strings.TrimSpace(string(text))); err != nil || deadline.Before(time.Now()) {
+		t.Errorf("the file contains %q, want a deadline in the future", text)
 	}
 }

@@ -13,6 +13,24 @@ const pauseSignal, resumeSignal = syscall.Signal(-1), syscall.Signal(-2)
 
 func notifyEnclosing(chan<- os.Signal) {}
 
+const canEverTrace = false
+
+// tracer refuses every process, because the portable mode has only SIGSTOP.
+type tracer struct{}
+
+func (*tracer) hold(wanted, _ []member) (_ traceResult, ok bool) {
+	result := traceResult{refused: map[int]bool{}}
+	for _, m := range wanted {
+		result.refused[m.pid] = true
+	}
+	return result, true
+}
+
+func (*tracer) works() bool   { return false }
+func (*tracer) release() bool { return true }
+func (*tracer) close()        {}
+func probeMain() int          { return 1 }
+
 // commandPaused takes the terminal back, so that Ctrl-C reaches this process.
 func (p *Process) commandPaused() {
 	p.mu.Lock()
@@ -23,7 +41,7 @@ func (p *Process) commandPaused() {
 func (w *watchdog) members() []member {
 	var members []member
 	for _, p := range w.descendants() {
-		m := member{process: p, state: running}
+		m := member{process: p, state: running, isDenied: syscall.Kill(p.pid, 0) == syscall.EPERM}
 		if p.stopped {
 			m.state = stopped
 		}

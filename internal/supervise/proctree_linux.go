@@ -78,11 +78,16 @@ func (p process) send(family []process, sig syscall.Signal) error {
 		return err
 	}
 	defer unix.Close(fd)
-	now, ok := readProcess(p.pid)
-	if ok && now.parent != os.Getpid() && !slices.ContainsFunc(family, func(f process) bool { return f.pid == now.parent }) {
+	if !p.isIn(family) {
 		return unix.ESRCH
 	}
 	return unix.PidfdSendSignal(fd, sig, nil, 0)
+}
+
+// isIn returns false if the process's PID now belongs to a process whose parent is outside the family.
+func (p process) isIn(family []process) bool {
+	now, ok := readProcess(p.pid)
+	return !ok || now.parent == os.Getpid() || slices.ContainsFunc(family, func(f process) bool { return f.pid == now.parent })
 }
 
 // signalAll signals the descendants for which want returns true, or all of them if want is nil.

@@ -24,6 +24,9 @@ func (c childStatus) stopSignal() syscall.Signal {
 	return syscall.Signal(c.status >> 8 & 0xff)
 }
 
+// isTracerStop reports whether PTRACE_INTERRUPT has stopped the child.
+func (c childStatus) isTracerStop() bool { return c.status>>16 != 0 }
+
 // reap collects pending state changes of children. none reports that this process has no children
 // left. A subreaper then has no descendants either, because it adopts every orphan.
 func reap() (ended []childStatus, none bool) {

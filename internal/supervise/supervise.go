@@ -1,7 +1,7 @@
 // Package supervise runs a command and ensures that it and all its descendants are dead before a
 // lease expires. This holds even if the process that renews the lease is stopped or killed, and
 // even if the descendants create their own process groups or sessions. With Command.MaxPause, they
-// may be stopped instead of dead.
+// may be paused instead of dead.
 //
 //	supervisor    calls New and Start; Process sends deadlines and signals to the watchdog
 //	  watchdog       enforces the deadline, and reports when the command stops or exits
@@ -15,8 +15,8 @@
 // the command has already received it.
 //
 // The package does not protect against the supervisor and the watchdog being killed together, and
-// cannot kill another user's processes. A paused process that somebody else continues runs until the
-// watchdog notices.
+// cannot kill another user's processes. A paused process that cannot be traced, and that somebody else
+// continues, runs until the watchdog notices.
 //
 // # Portable mode
 //
@@ -28,6 +28,7 @@
 //
 //   - The command of a nested run leaves the group, and its own watchdog kills it a moment later.
 //     It is not paused along with the enclosing run, but only before its own deadline.
+//   - A pause always uses SIGSTOP.
 //   - Once the command has the terminal, the rest of the job cannot use it. A script does not get
 //     it back if the run is killed with SIGKILL, or if an escaped process has it.
 //   - If SIGSTOP stops the command, the run keeps the lock and stays in the foreground until Ctrl-Z.
@@ -80,6 +81,10 @@ type Event struct {
 	Slow string
 	// Paused means that the watchdog has stopped the command and all its descendants, and Resumed that it has continued them.
 	Paused, Resumed bool
+	// Untraced describes the first process that a pause must stop with SIGSTOP, which SIGCONT undoes.
+	Untraced string
+	// Unpausable describes what the watchdog could not pause. It terminates the command instead.
+	Unpausable string
 }
 
 // Result describes how the command exited.
@@ -102,7 +107,7 @@ type PauseFailure int
 const (
 	PauseTimedOut   PauseFailure = iota + 1 // no renewal arrived in time
 	PauseContinued                          // another process continued a paused one
-	PauseIncomplete                         // a process did not stop before the deadline
+	PauseIncomplete                         // a process could not be paused, and no time was left for SIGTERM
 )
 
 // StartError reports why the command could not be started.

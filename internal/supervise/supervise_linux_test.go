@@ -31,7 +31,18 @@ func outputFIFO(t *testing.T) (path string, lines *bufio.Scanner) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { file.Close() })
-	return path, bufio.NewScanner(file)
+	return path, scanLines(t, file)
+}
+
+// hangTimeout ends a wait that would otherwise last until the suite's timeout.
+const hangTimeout = time.Minute
+
+func scanLines(t *testing.T, file *os.File) *bufio.Scanner {
+	t.Helper()
+	if err := file.SetReadDeadline(time.Now().Add(hangTimeout)); err != nil {
+		t.Fatal(err)
+	}
+	return bufio.NewScanner(file)
 }
 
 // startProcessTree starts a supervised command with three descendants: one in its process group,

@@ -4,6 +4,7 @@ package supervise
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"os"
 	"os/signal"
@@ -228,6 +229,12 @@ func (p *Process) listen() {
 		case "resumed":
 			p.isPaused.Store(false)
 			p.emit(Event{Resumed: true})
+		case "untraced":
+			what, _ := strconv.Unquote(rest)
+			p.emit(Event{Untraced: what})
+		case "unpausable":
+			what, _ := strconv.Unquote(rest)
+			p.emit(Event{Unpausable: cmp.Or(what, "all of the command's processes in time")})
 		case "pause-failed":
 			n, _ := strconv.Atoi(rest)
 			p.result.PauseFailure = PauseFailure(n)
@@ -265,5 +272,23 @@ func (p *Process) killDescendants() []string {
 			p.emit(Event{Slow: slow})
 		}
 		time.Sleep(pause)
+	}
+}
+
+// requirePause runs in the supervisor. It kills the command if the watchdog has not paused it by the deadline. It
+// looks twice, because this process may have been stopped with the watchdog's message unread.
+func (p *Process) requirePause() {
+	for wasOverdue := false; ; {
+		select {
+		case <-p.done:
+			return
+		case <-p.clock.After(p.command.Left() + watchdogGrace):
+		}
+		isOverdue := p.command.Left() <= 0 && !p.isPaused.Load()
+		if isOverdue && wasOverdue {
+			p.Kill()
+			return
+		}
+		wasOverdue = isOverdue
 	}
 }

@@ -3,7 +3,6 @@
 package supervise
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -21,8 +20,8 @@ import (
 //
 // The watchdog and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
 // (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The watchdog sends "stopped SIGNAL",
-// "paused", "resumed", "pause-failed N", "leftovers QUOTED", "slow PROCESS", "left PROCESS" and finally
-// "exit CODE SIGNAL ASKED KILLED".
+// "paused", "resumed", "untraced QUOTED", "unpausable QUOTED", "pause-failed N", "leftovers QUOTED",
+// "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED".
 // The command's process sends "born PID" once it has joined its group, and then waits for "begin".
 // It sends "error ERRNO" if the command cannot run.
 type watchdog struct {
@@ -40,7 +39,6 @@ type watchdog struct {
 	pid       int
 	begin     int // a socket: writing starts the command, and EOF shows that it has started
 	started   bool
-	pause     *pause // nil unless the command is paused
 	status    syscall.WaitStatus
 	exited    bool
 	exitedAt  time.Duration // see bootNow
@@ -48,6 +46,12 @@ type watchdog struct {
 	sentTerm  bool          // the watchdog has sent SIGTERM
 	killed    bool
 	sweeper   *sweeper // non-nil once all descendants must be killed
+
+	pause            *pause      // nil unless the command is paused
+	resumption       *resumption // nil unless a pause has just ended
+	tracer           tracer
+	isEnclosed       bool // an enclosing run is paused
+	reportedUntraced bool
 }
 
 // watchdogMain runs the watchdog process. The arguments are the input and output descriptors, the
@@ -106,59 +110,6 @@ func watchdogMain(args []string) int {
 	return 0
 }
 
-// beginMain runs in the command's process and execs the command. The arguments are the descriptor
-// to wait on, the descriptor to the supervisor, the process group, the program's path and its
-// arguments. It restores the default signal actions before it joins the group, and execs only
-// after the supervisor has acknowledged the join.
-func beginMain(args []string) int {
-	if len(args) < 5 {
-		return 2
-	}
-	var in, out, group int
-	if n, _ := fmt.Sscan(strings.Join(args[:3], " "), &in, &out, &group); n != 3 {
-		return 2
-	}
-	syscall.CloseOnExec(in)
-	syscall.CloseOnExec(out)
-	for _, sig := range catchable() {
-		setDefault(sig.(syscall.Signal))
-	}
-	if err := syscall.Setpgid(0, group); err != nil {
-		unix.Write(out, fmt.Appendf(nil, "error %d\n", errno(err)))
-		return 1
-	}
-	unix.Write(out, fmt.Appendf(nil, "born %d\n", os.Getpid()))
-	if n, err := pipe(in).Read(make([]byte, 1)); err != nil || n == 0 {
-		return 1
-	}
-	path, argv := args[3], args[4:]
-	err := syscall.Exec(path, argv, os.Environ())
-	if err == syscall.ENOEXEC && !isBinary(path) { // like execvp(3), run a script without a #! line in the shell
-		err = syscall.Exec("/bin/sh", append([]string{"/bin/sh", path}, argv[1:]...), os.Environ())
-	}
-	unix.Write(out, fmt.Appendf(nil, "error %d\n", errno(err)))
-	return 1
-}
-
-// isBinary reports whether a file has a NUL byte in its first line, so that it cannot be a script.
-func isBinary(path string) bool {
-	file, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-	head := make([]byte, 256)
-	n, _ := file.Read(head)
-	line, _, _ := strings.Cut(string(head[:n]), "\n")
-	return strings.Contains(line, "\x00")
-}
-
-func errno(err error) int {
-	n := syscall.EIO
-	errors.As(err, &n)
-	return int(n)
-}
-
 func (w *watchdog) send(format string, args ...any) { fmt.Fprintf(w.to, format, args...) }
 
 func (w *watchdog) remaining() time.Duration { return w.deadline - bootNow() }
@@ -215,33 +166,17 @@ func (w *watchdog) readCommands() {
 // watch enforces the deadline. It returns once the command and its descendants are dead, apart
 // from any that cannot be killed.
 func (w *watchdog) watch(exits <-chan os.Signal) {
+	defer w.tracer.close()
 	unix.SetNonblock(int(w.from), true)
 	for readable := w.from.ready(); ; {
-		// Poll the clock frequently, because timers do not count time in system suspend.
-		next := min(untilKill(w.remaining(), w.ttl), 250*time.Millisecond)
-		switch {
-		case w.exited:
-			next = min(next, leftoverPoll)
-		case w.pause != nil:
-			next = w.pause.nextPass
-		case !w.sentTerm:
-			next = min(next, untilTerm(w.remaining(), w.ttl))
-		}
+		next := w.untilNextCheck()
 		if w.sweeper != nil {
 			done, left, slow, pause := w.sweep()
 			if slow != "" {
 				w.send("slow %s\n", slow)
 			}
 			if done {
-				for _, p := range left {
-					w.send("left %s\n", p)
-				}
-				code, sig := w.status.ExitStatus(), 0
-				if w.status.Signaled() {
-					sig = int(w.status.Signal())
-					code = 128 + sig // as a shell reports it
-				}
-				w.send("exit %d %d %t %t\n", code, sig, w.sentTerm, w.killed)
+				w.reportExit(left)
 				return
 			}
 			next = pause
@@ -250,33 +185,103 @@ func (w *watchdog) watch(exits <-chan os.Signal) {
 		case <-exits:
 		case <-readable:
 		case request := <-w.enclosing:
-			w.beginPause()
-			w.pause.isEnclosed = request == pauseSignal
+			w.isEnclosed = request == pauseSignal
 		case <-time.After(max(next, 0)):
 		}
 		// This process may have been paused for longer than the TTL. Renewals that arrived in the
 		// meantime still count, so read the clock, then all pending renewals, and only then decide.
 		now := bootNow()
-		if w.readCommands(); w.supervisorGone {
+		w.readCommands()
+		if w.supervisorGone {
 			readable = nil
 		}
-		left := w.deadline - now
 		w.reap()
-		switch {
-		case w.sweeper != nil:
-		case w.exited:
-			w.checkLeftovers(left)
-		case w.pause != nil:
-			w.checkPause()
-		case untilTerm(left, w.ttl) <= 0 && w.canPause():
-			w.beginPause()
-		case untilKill(left, w.ttl) <= 0:
-			w.kill()
-		case untilTerm(left, w.ttl) <= 0 && !w.sentTerm:
-			w.sentTerm = true
-			w.terminate()
+		if w.sweeper == nil {
+			w.check(now)
 		}
 	}
+}
+
+// untilNextCheck returns how long the watchdog may sleep. It polls the clock frequently, because timers
+// do not count time in system suspend.
+func (w *watchdog) untilNextCheck() time.Duration {
+	next := min(untilKill(w.remaining(), w.ttl), 250*time.Millisecond)
+	switch {
+	case w.exited:
+		return min(next, leftoverPoll)
+	case w.pause != nil:
+		return w.pause.nextPass
+	case w.resumption != nil:
+		next = min(next, pausePoll)
+	}
+	if !w.sentTerm {
+		return min(next, untilTerm(w.remaining(), w.ttl))
+	}
+	return next
+}
+
+// check takes the step that is due at the given time.
+func (w *watchdog) check(now time.Duration) {
+	s := situation{left: w.deadline - now, ttl: w.ttl, isEnclosed: w.isEnclosed, sentTerm: w.sentTerm}
+	if w.resumption != nil && w.pause == nil && untilKill(s.left, s.ttl) > 0 {
+		w.checkResumption()
+	}
+	switch {
+	case w.exited:
+		w.checkLeftovers(s.left)
+		return
+	case w.pause != nil:
+		s.pause, s.isOverdue = w.checkPause(), now >= w.pause.until
+	default:
+		s.mayPause = w.mayPause()
+	}
+	w.perform(decide(s))
+}
+
+func (w *watchdog) perform(step action) {
+	switch step {
+	case doTerminate:
+		w.sendTerm()
+	case doKill:
+		w.kill()
+	case doPause:
+		w.beginPause()
+	case doResume:
+		wasComplete := w.pause.isComplete
+		w.resume()
+		if wasComplete {
+			w.send("resumed\n")
+		}
+	case doGiveUpPause:
+		w.giveUpPause()
+	case doKillIncomplete:
+		w.failPause(PauseIncomplete)
+	case doKillContinued:
+		w.failPause(PauseContinued)
+	case doKillTimedOut:
+		w.failPause(PauseTimedOut)
+	}
+}
+
+// sendTerm asks the command and its descendants to exit, once.
+func (w *watchdog) sendTerm() {
+	if !w.sentTerm {
+		w.sentTerm = true
+		w.terminate()
+	}
+}
+
+// reportExit sends the last messages. left lists the processes that could not be killed.
+func (w *watchdog) reportExit(left []string) {
+	for _, p := range left {
+		w.send("left %s\n", p)
+	}
+	code, sig := w.status.ExitStatus(), 0
+	if w.status.Signaled() {
+		sig = int(w.status.Signal())
+		code = 128 + sig // as a shell reports it
+	}
+	w.send("exit %d %d %t %t\n", code, sig, w.sentTerm, w.killed)
 }
 
 // leftoverPoll is how often the watchdog checks for leftovers. In the portable mode they are not its
@@ -328,8 +333,12 @@ func (w *watchdog) reap() {
 		case e.pid != w.pid || w.exited: // a leftover may reuse the PID
 		case e.exited():
 			w.status, w.exited, w.exitedAt = e.status, true, bootNow()
-		case w.pause != nil: // checkPause looks at all processes
+		case w.pause != nil, e.isTracerStop(): // checkPause looks at all processes
+		case e.stopSignal() == syscall.SIGSTOP && w.isRechecking(): // checkResumption continues it
 		case e.stopSignal() != 0:
+			if w.resumption != nil {
+				w.resumption.recheckUntil = 0 // or it would undo a Ctrl-Z
+			}
 			w.send("stopped %d\n", e.stopSignal())
 		default:
 			w.commandContinued()
@@ -355,6 +364,9 @@ func (w *watchdog) execute(line string) {
 		w.maxPause = time.Duration(n)
 	case "begin":
 		w.linger = time.Duration(n)
+		if w.maxPause > 0 && canEverTrace && !w.tracer.works() {
+			w.reportUntraced("the command")
+		}
 		if untilKill(w.remaining(), w.ttl) > 0 {
 			unix.Write(w.begin, []byte{1})
 			w.started = true
@@ -367,9 +379,3 @@ func (w *watchdog) execute(line string) {
 		w.kill()
 	}
 }
-
-// The watchdog sends SIGTERM or begins a pause a quarter of the TTL before the deadline, and sends SIGKILL
-// a twentieth before it.
-func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
-
-func untilKill(left, ttl time.Duration) time.Duration { return left - ttl/20 }

@@ -4,11 +4,13 @@ package run
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -64,8 +66,8 @@ func TestRunKilledOrStopped(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
 	for name, disrupt := range map[string]func(s *process.Server, run, watchdog int){
-		"run killed":   func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGKILL) },
-		"run stopped":  func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGSTOP) },
+		"run killed":      func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGKILL) },
+		"run stopped":     func(_ *process.Server, run, _ int) { syscall.Kill(run, syscall.SIGSTOP) },
 		"watchdog killed": func(_ *process.Server, _, watchdog int) { syscall.Kill(watchdog, syscall.SIGKILL) },
 		"watchdog stopped, and the lock broken": func(s *process.Server, _, watchdog int) {
 			syscall.Kill(watchdog, syscall.SIGSTOP)
@@ -177,27 +179,33 @@ func becomeRoot(ready string) error {
 	return nil
 }
 
-// TestRunCannotKill checks that distlock names a process that it is not permitted to kill, and
-// lets the lock expire instead of releasing it.
-func TestRunCannotKill(t *testing.T) {
-	t.Parallel()
+// runWithRootProcess returns an ordinary user's run, whose command starts a process as root and then runs the script in dir.
+// That process writes its PID to the file "ready".
+func runWithRootProcess(t *testing.T, s *process.Server, script string, flags ...string) (cmd *exec.Cmd, dir string) {
 	process.NeedsRoot(t)
-	s := process.StartServer(t, "--in-memory")
 	dir, err := os.MkdirTemp("/var/tmp", "distlock-e2e") // a file system that honors setuid
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer os.RemoveAll(dir)
+	t.Cleanup(func() { os.RemoveAll(dir) })
 	root := copyExecutable(t, os.Args[0], dir+"/root")
-	if err := os.Chmod(root, 0o755|os.ModeSetuid|os.ModeSetgid); err != nil {
+	if err := errors.Join(os.Chmod(root, 0o755|os.ModeSetuid|os.ModeSetgid), os.Chmod(dir, 0o777)); err != nil {
 		t.Fatal(err)
 	}
-	os.Chmod(dir, 0o777)
-	cmd := s.UntimedCommand("run", "job", "--ttl", "1h", "--", "sh", "-c",
-		root+" "+dir+"/ready >/dev/null 2>&1 & while ! test -e "+dir+"/ready; do sleep 0.05; done; exit 5")
-	cmd.Path = copyExecutable(t, process.Binary, dir+"/distlock")
+	script = "./root ready >/dev/null 2>&1 & while ! test -e ready; do sleep 0.05; done; " + script
+	cmd = s.UntimedCommand(slices.Concat([]string{"run", "job"}, flags, []string{"--", "sh", "-c", script})...)
+	cmd.Path, cmd.Dir = copyExecutable(t, process.Binary, dir+"/distlock"), dir
 	cmd.Env = append(cmd.Env, rootEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+	return cmd, dir
+}
+
+// TestRunCannotKill checks that distlock names a process that it is not permitted to kill, and
+// lets the lock expire instead of releasing it.
+func TestRunCannotKill(t *testing.T) {
+	t.Parallel()
+	s := process.StartServer(t, "--in-memory")
+	cmd, dir := runWithRootProcess(t, s, "exit 5", "--ttl", "1h")
 	out, err := cmd.CombinedOutput()
 	pid := process.ReadPID(t, dir+"/ready")
 	defer syscall.Kill(pid, syscall.SIGKILL)

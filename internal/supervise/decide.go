@@ -1,0 +1,83 @@
+//go:build linux || darwin
+
+package supervise
+
+import "time"
+
+// The watchdog sends SIGTERM or begins a pause a quarter of the TTL before the deadline, and sends SIGKILL
+// a twentieth before it.
+func untilTerm(left, ttl time.Duration) time.Duration { return left - ttl/4 }
+
+func untilKill(left, ttl time.Duration) time.Duration { return left - ttl/20 }
+
+// situation is what the watchdog knows about a command that has not exited.
+type situation struct {
+	left, ttl  time.Duration // left is the time until the deadline
+	mayPause   bool          // the command is running, and has a MaxPause
+	isEnclosed bool          // an enclosing run is paused, so the command must not run
+	sentTerm   bool
+	pause      pauseState
+	isOverdue  bool // the pause has lasted for MaxPause
+}
+
+// pauseState is what the last pass over the descendants has found.
+type pauseState int
+
+const (
+	notPaused pauseState = iota
+	stopping             // nothing suggests that the pause will fail
+	escaping             // new or running processes keep appearing
+	denied               // the watchdog is not permitted to pause a process
+	paused               // all descendants have stopped
+	continued            // somebody else has undone a SIGSTOP
+)
+
+// action is the watchdog's next step.
+type action string
+
+const (
+	doNothing        action = "nothing"
+	doTerminate      action = "terminate"
+	doKill           action = "kill"
+	doPause          action = "pause"
+	doResume         action = "resume"
+	doGiveUpPause    action = "give up the pause and terminate"
+	doKillIncomplete action = "kill, because the pause is incomplete"
+	doKillContinued  action = "kill, because a process was continued"
+	doKillTimedOut   action = "kill, because the pause has timed out"
+)
+
+// decide returns the watchdog's next step.
+func decide(s situation) action {
+	isDue := untilTerm(s.left, s.ttl) <= 0
+	switch {
+	case s.pause != notPaused:
+		return decideInPause(s)
+	case s.isEnclosed, isDue && s.mayPause && !s.sentTerm:
+		return doPause
+	case untilKill(s.left, s.ttl) <= 0:
+		return doKill
+	case isDue && !s.sentTerm:
+		return doTerminate
+	}
+	return doNothing
+}
+
+func decideInPause(s situation) action {
+	isDue := untilTerm(s.left, s.ttl) <= 0
+	// Stopping can take a while on a busy machine, but a terminated command needs time to clean up too.
+	hasFailed := s.pause == denied || (s.pause == escaping && s.left <= s.ttl/6)
+	switch {
+	case s.pause == continued:
+		return doKillContinued
+	case s.isOverdue:
+		return doKillTimedOut
+	case !isDue && !s.isEnclosed:
+		return doResume
+	case !isDue, !hasFailed: // the enclosing run handles a failure before this run's deadline
+		return doNothing
+	case untilKill(s.left, s.ttl) <= 0:
+		return doKillIncomplete
+	}
+	return doGiveUpPause
+}
