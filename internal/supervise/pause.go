@@ -36,8 +36,9 @@ const (
 // member is a descendant during a pause.
 type member struct {
 	process
-	state    runState
-	isDenied bool // the watchdog may not signal it
+	state      runState
+	parentRuns bool // its parent is a member that would see it stop
+	isDenied   bool // the watchdog may not signal it
 	// A process that has not fully stopped is stopping if SIGSTOP is pending, or one of its threads has stopped.
 	isStopping bool
 	// A nested run's watchdog keeps running, and pauses its own descendants when asked to. Only it knows whether they may continue.
@@ -71,6 +72,7 @@ type pause struct {
 	until      time.Duration  // when the command is killed; see bootNow
 	last       map[int]member // by PID, as the last pass found them
 	methods    map[int]method // by PID
+	signaled   map[int]bool   // by PID: has been sent SIGSTOP
 	wasStopped map[int]bool   // by PID: stopped by somebody else before the pause
 	passes     int
 	nextPass   time.Duration // the delay before the next pass
@@ -83,7 +85,10 @@ type pause struct {
 func (w *watchdog) mayPause() bool { return w.maxPause > 0 && w.started && !w.isCommandStopped() }
 
 func (w *watchdog) beginPause() {
-	w.pause = &pause{until: math.MaxInt64, methods: map[int]method{}, wasStopped: map[int]bool{}}
+	w.pause = &pause{until: math.MaxInt64, methods: map[int]method{}, signaled: map[int]bool{}}
+	if w.isRechecking() { // a process that has stopped itself since the last pause must still be continued
+		w.pause.wasStopped = w.resumption.wasStopped
+	}
 	if w.maxPause > 0 { // otherwise the supervisor decides, once the enclosing run has continued it
 		w.pause.until = bootNow() + w.maxPause
 	}
@@ -98,6 +103,12 @@ func (w *watchdog) checkPause() pauseState {
 		return denied
 	}
 	z.obstacle = ""
+	if z.wasStopped == nil {
+		z.wasStopped = make(map[int]bool)
+		for _, m := range members {
+			z.wasStopped[m.pid] = m.stopped
+		}
+	}
 	allHeld := w.holdMembers(members)
 	isQuiet, wasContinued := z.compare(members)
 	if allHeld && isQuiet && !z.isComplete {
@@ -126,9 +137,6 @@ func (z *pause) compare(members []member) (isQuiet, wasContinued bool) {
 	for _, m := range members {
 		before := z.last[m.pid]
 		found[m.pid] = m
-		if z.passes == 0 {
-			z.wasStopped[m.pid] = m.stopped
-		}
 		if m.state == running || m.state != before.state {
 			isQuiet = false
 		}
@@ -143,7 +151,8 @@ func (z *pause) compare(members []member) (isQuiet, wasContinued bool) {
 // holdMembers pauses the members that need it. It reports whether all of them were already certain to stop.
 func (w *watchdog) holdMembers(members []member) (allHeld bool) {
 	z := w.pause
-	refused, allHeld := w.traceMembers(members)
+	allHeld = w.traceMembers(members)
+	hasTime := w.remaining() > w.ttl/5
 	nestedAreHeld := !slices.ContainsFunc(members, func(m member) bool { return m.isUnderWatchdog && m.state == running && !m.isStopping })
 	for _, m := range members {
 		_, isKnown := z.last[m.pid]
@@ -155,9 +164,10 @@ func (w *watchdog) holdMembers(members []member) (allHeld bool) {
 		switch {
 		case m.isWatchdog && !m.isUnderWatchdog && (!z.isComplete || !nestedAreHeld):
 			return pauseSignal
-		case refused[m.pid] && !m.stopped: // another tracer may have stopped it only for a moment
-			return syscall.SIGSTOP
-		case z.methods[m.pid] == bySignal && m.state != stopped:
+		case z.methods[m.pid] != bySignal, m.stopped:
+		case m.parentRuns && hasTime: // a shell with job control would give up on it
+		case m.state != stopped, !z.signaled[m.pid]: // another tracer may have stopped it only for a moment
+			z.signaled[m.pid] = true
 			return syscall.SIGSTOP
 		}
 		return 0
@@ -165,9 +175,8 @@ func (w *watchdog) holdMembers(members []member) (allHeld bool) {
 	return allHeld && nestedAreHeld
 }
 
-// traceMembers passes members to the tracer, and records the method for each. refused lists by PID those that
-// have just turned out to need SIGSTOP. allHeld reports that the tracer had nothing left to do.
-func (w *watchdog) traceMembers(members []member) (refused map[int]bool, allHeld bool) {
+// traceMembers passes members to the tracer, and records the method for each. It reports whether the tracer had nothing left to do.
+func (w *watchdog) traceMembers(members []member) bool {
 	z := w.pause
 	wanted := slices.DeleteFunc(slices.Clone(members), func(m member) bool {
 		isDone := z.methods[m.pid] == byTracer && m.state == stopped
@@ -175,7 +184,7 @@ func (w *watchdog) traceMembers(members []member) (refused map[int]bool, allHeld
 	})
 	result, ok := w.tracer.hold(wanted, members)
 	if !ok {
-		return nil, false
+		return false
 	}
 	for _, m := range wanted {
 		z.methods[m.pid] = byTracer
@@ -184,7 +193,7 @@ func (w *watchdog) traceMembers(members []member) (refused map[int]bool, allHeld
 			w.reportUntraced(m.describe())
 		}
 	}
-	return result.refused, !result.seizedAny
+	return !result.seizedAny
 }
 
 // traceResult is what the tracer has done in one pass.
@@ -203,21 +212,24 @@ func (w *watchdog) reportUntraced(what string) {
 
 // resumption is the watchdog's state from the end of a pause until all descendants certainly run again.
 type resumption struct {
-	recheckUntil time.Duration // see bootNow; 0 if no process got SIGSTOP
-	wasStopped   map[int]bool  // see pause
+	recheckUntil         time.Duration // see bootNow; 0 if no process got SIGSTOP
+	wasStopped, signaled map[int]bool  // see pause
 }
 
 // resume ends the pause. Children get SIGCONT first, so that their parents are unlikely to see them stopped.
 func (w *watchdog) resume() {
 	z, members := w.pause, w.members()
-	w.pause, w.resumption = nil, &resumption{wasStopped: z.wasStopped}
+	w.pause, w.resumption = nil, &resumption{wasStopped: z.wasStopped, signaled: z.signaled}
 	slices.Reverse(members)
 	w.signalMembers(members, func(m member) syscall.Signal {
 		switch {
 		case m.isWatchdog && !m.isUnderWatchdog:
 			return resumeSignal
-		case z.methods[m.pid] == bySignal && !z.wasStopped[m.pid]:
+		case z.wasStopped[m.pid]:
+		case z.methods[m.pid] == bySignal:
 			w.resumption.recheckUntil = bootNow() + recheckTime
+			return syscall.SIGCONT
+		case z.methods[m.pid] == byTracer && m.hasPending(syscall.SIGTSTP): // discard a Ctrl-Z, or the job would lose its lock now
 			return syscall.SIGCONT
 		}
 		return 0
@@ -236,7 +248,8 @@ func (w *watchdog) checkResumption() {
 		return
 	}
 	w.signalMembers(w.members(), func(m member) syscall.Signal {
-		if m.stopped && !m.isUnderWatchdog && !w.resumption.wasStopped[m.pid] {
+		isStopped := m.stopped || (m.state == stopped && w.resumption.signaled[m.pid]) // under another tracer, all stops look alike
+		if isStopped && !m.isUnderWatchdog && !w.resumption.wasStopped[m.pid] {
 			return syscall.SIGCONT
 		}
 		return 0

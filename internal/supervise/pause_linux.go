@@ -35,6 +35,7 @@ func (w *watchdog) isCommandStopped() bool {
 func (*watchdog) members() []member {
 	var members []member
 	watched := map[int]bool{} // by PID: a nested watchdog, or under one
+	runs := map[int]bool{}    // by PID
 	for _, p := range descendantsAndZombies() {
 		m := member{process: p, state: stopped, isWatchdog: p.runsWatchdog(), isUnderWatchdog: watched[p.parent]}
 		m.isDenied = !p.zombie && syscall.Kill(p.pid, 0) == syscall.EPERM
@@ -43,6 +44,7 @@ func (*watchdog) members() []member {
 			m.isStopping = m.state != stopped && p.isStopping()
 		}
 		watched[p.pid] = m.isWatchdog || m.isUnderWatchdog
+		m.parentRuns, runs[p.pid] = runs[p.parent], m.state == running
 		members = append(members, m)
 	}
 	return members
@@ -102,14 +104,20 @@ func (p process) runState() runState {
 // isStopping reports whether SIGSTOP is pending or has stopped a thread, or the process has just exited. The kernel
 // takes the signal and stops the thread in one step, so reading them in this order cannot miss both.
 func (p process) isStopping() bool {
-	status, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/status")
-	_, mask, _ := strings.Cut(string(status), "\nShdPnd:")
-	var pending uint64
-	if _, err := fmt.Sscanf(mask, "%x", &pending); err == nil && pending&bit(syscall.SIGSTOP) != 0 {
+	if p.hasPending(syscall.SIGSTOP) {
 		return true
 	}
 	states := p.threadStates()
 	return strings.ContainsAny(states, "Tt") || strings.Trim(states, "ZX?") == ""
+}
+
+// hasPending reports whether a signal is pending for the whole process.
+func (p process) hasPending(sig syscall.Signal) bool {
+	status, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/status")
+	_, mask, _ := strings.Cut(string(status), "\nShdPnd:")
+	var pending uint64
+	_, err := fmt.Sscanf(mask, "%x", &pending)
+	return err == nil && pending&bit(sig) != 0
 }
 
 // signalMembers sends each member the signal that choose returns, unless that is 0.

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -62,7 +63,7 @@ func pauseScript(t *testing.T, script string, options ...func(*watchdog)) *pause
 	s.messages = scanLines(t, os.NewFile(uintptr(ours[0]), ""))
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
-	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/5, maxPause: time.Hour, started: true, from: pipe(theirs[0])}
+	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/4, maxPause: time.Hour, started: true, from: pipe(theirs[0])}
 	w.to = os.NewFile(uintptr(theirs[1]), "")
 	for _, option := range options {
 		option(w)
@@ -221,8 +222,11 @@ func TestWrappersRunAfterPause(t *testing.T) {
 					s.expect(row.first)
 				}
 				s.expect("paused")
-				s.create("go")
 				s.renew()
+				for slices.ContainsFunc(descendants(), func(p process) bool { return p.name == "script" && p.hasPending(syscall.SIGCHLD) }) {
+					runtime.Gosched() // script misses its child's exit if it has not yet read the signal about the stop
+				}
+				s.create("go")
 				s.expectOutput("continued")
 				s.expect("exit 0 ")
 			})
@@ -232,22 +236,109 @@ func TestWrappersRunAfterPause(t *testing.T) {
 
 // TestProcessThatStopsItselfIsContinued imitates what su does when it learns that its child was stopped.
 func TestProcessThatStopsItselfIsContinued(t *testing.T) {
-	s := pauseScript(t, `echo $$; until test -e go; do sleep 0.01; done; kill -STOP $$; echo continued`, withoutTracing)
+	for _, tracer := range []string{"", "strace -D -o /dev/null"} {
+		t.Run(tracer, func(t *testing.T) {
+			s := pauseScript(t, tracer+` sh -c 'echo $$; until test -e go; do sleep 0.01; done; kill -STOP $$; echo continued'`, withoutTracing)
+			s.expect("paused")
+			s.create("go")
+			s.renew()
+			s.expectOutput("continued")
+			s.expect("exit 0 ")
+		})
+	}
+}
+
+func TestCtrlZDuringPauseIsDiscarded(t *testing.T) {
+	s := pauseScript(t, `exec env --default-signal sh -c 'echo $$; until test -e go; do sleep 0.01; done'`)
 	s.expect("paused")
+	s.signal(s.pid, syscall.SIGTSTP)
 	s.create("go")
 	s.renew()
-	s.expectOutput("continued")
 	s.expect("exit 0 ")
 }
 
-func TestCtrlZAfterPauseIsReported(t *testing.T) {
-	s := pauseScript(t, `echo $$; until test -e go; do sleep 0.01; done; exec env --default-signal sh -c 'kill -TSTP $$'`, withoutTracing)
-	s.expect("paused")
-	s.create("go")
-	s.renew()
-	s.expect(fmt.Sprint("stopped ", int(syscall.SIGTSTP)))
-	s.send("signal %d", syscall.SIGKILL)
-	s.expect("exit 137 ")
+// TestChildIsStoppedAfterItsParent makes one pass, in which the parent has not stopped yet.
+func TestChildIsStoppedAfterItsParent(t *testing.T) {
+	for left, wantSignaled := range map[time.Duration]int{time.Hour / 4: 1, time.Hour / 6: 2} {
+		w := startWithoutLoop(t, `sh -c 'echo $$; exec sleep 1000' & wait`)
+		w.deadline = bootNow() + left
+		w.beginPause()
+		w.checkPause()
+		if got := len(w.pause.signaled); got != wantSignaled {
+			t.Errorf("%v left: %d processes got SIGSTOP in the first pass, want %d", left, got, wantSignaled)
+		}
+		killAll(w)
+	}
+}
+
+// TestNextPauseContinuesSelfStoppedProcess begins a pause before the watchdog has noticed a process that stopped itself.
+func TestNextPauseContinuesSelfStoppedProcess(t *testing.T) {
+	w := startWithoutLoop(t, `echo $$; exec sleep 1000`)
+	defer killAll(w)
+	for range 2 {
+		w.beginPause()
+		for w.checkPause() != paused {
+			runtime.Gosched()
+		}
+		w.resume()
+		if w.isCommandStopped() {
+			t.Fatal("the command is still stopped after the pause")
+		}
+		if err := syscall.Kill(w.pid, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		for !w.isCommandStopped() {
+			runtime.Gosched()
+		}
+	}
+}
+
+// startWithoutLoop returns a watchdog that uses SIGSTOP, for a script that has printed a line. The caller must call killAll.
+func startWithoutLoop(t *testing.T, script string) *watchdog {
+	t.Helper()
+	if err := adoptOrphans(); err != nil {
+		t.Fatal(err)
+	}
+	to, output := outputFIFO(t)
+	w := &watchdog{ttl: time.Hour}
+	withoutTracing(w)
+	var err error
+	w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, &syscall.ProcAttr{Env: os.Environ(), Files: stdio, Sys: ownGroup})
+	if err != nil {
+		t.Fatal(err)
+	}
+	output.Scan()
+	return w
+}
+
+func killAll(w *watchdog) {
+	w.kill()
+	for done := false; !done; {
+		w.reap()
+		done, _, _, _ = w.sweep()
+	}
+	w.tracer.close()
+}
+
+func TestCtrlZAfterPauseIsNotUndone(t *testing.T) {
+	w := startWithoutLoop(t, `exec env --default-signal sh -c 'echo $$; exec sleep 1000'`)
+	defer killAll(w)
+	w.beginPause()
+	for w.checkPause() != paused {
+		runtime.Gosched()
+	}
+	w.resume()
+	if err := syscall.Kill(w.pid, syscall.SIGTSTP); err != nil {
+		t.Fatal(err)
+	}
+	for !w.isCommandStopped() {
+		runtime.Gosched()
+	}
+	w.reap()
+	w.checkResumption()
+	if !w.isCommandStopped() {
+		t.Error("the watchdog has continued a command that Ctrl-Z had stopped")
+	}
 }
 
 func TestContinuedProcessEndsPause(t *testing.T) {
@@ -337,14 +428,7 @@ func TestBlockedProcessIsStoppedAgain(t *testing.T) {
 	killAndWait(parent)
 	w := &watchdog{}
 	withoutTracing(w)
-	defer w.tracer.close()
-	defer func() {
-		w.kill()
-		for done := false; !done; {
-			w.reap()
-			done, _, _, _ = w.sweep()
-		}
-	}()
+	defer killAll(w)
 	pid, err := strconv.Atoi(output.Text())
 	if err != nil {
 		t.Fatal(err)

@@ -31,6 +31,8 @@ func (*tracer) release() bool { return true }
 func (*tracer) close()        {}
 func probeMain() int          { return 1 }
 
+func (process) hasPending(syscall.Signal) bool { return false }
+
 // commandPaused takes the terminal back, so that Ctrl-C reaches this process.
 func (p *Process) commandPaused() {
 	p.mu.Lock()

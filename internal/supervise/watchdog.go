@@ -211,10 +211,7 @@ func (w *watchdog) untilNextCheck() time.Duration {
 		return min(next, leftoverPoll)
 	case w.pause != nil:
 		return w.pause.nextPass
-	case w.resumption != nil:
-		next = min(next, pausePoll)
-	}
-	if !w.sentTerm {
+	case !w.sentTerm:
 		return min(next, untilTerm(w.remaining(), w.ttl))
 	}
 	return next
