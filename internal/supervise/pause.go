@@ -13,7 +13,7 @@ import (
 // With Command.MaxPause, the watchdog pauses the command and its descendants instead of terminating them, and
 // resumes them once the deadline is far enough away again. The tracer holds every process that it can, and the
 // others get SIGSTOP. A fork can outrun both, so the watchdog makes passes until one finds nothing that runs and
-// nothing new. It then keeps polling, because anybody can undo a SIGSTOP, and a blocked fork can still finish.
+// nothing new. It then polls often if anybody could undo a SIGSTOP, or a blocked fork could still finish.
 
 const (
 	// pausePoll is the shortest time between two checks that everything is still stopped.
@@ -121,7 +121,11 @@ func (w *watchdog) checkPause() pauseState {
 	case wasContinued:
 		return continued
 	case z.isComplete:
-		z.nextPass = max(pausePoll, min(10*(bootNow()-began), time.Second))
+		z.nextPass = time.Second
+		canEscape := func(m member) bool { return m.state != stopped || z.methods[m.pid] != byTracer }
+		if slices.ContainsFunc(members, canEscape) {
+			z.nextPass = max(pausePoll, min(10*(bootNow()-began), time.Second))
+		}
 		return paused
 	case !allHeld && z.passes > minStopPasses:
 		return escaping
