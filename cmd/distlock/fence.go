@@ -21,9 +21,12 @@ safe to run again. Afterwards:
   SELECT distlock_protect('payments', 'billing');  -- once: table, lock
   SELECT distlock_admit('billing', TOKEN, FLOOR);  -- first in each transaction
 
-A protected table refuses every write by a transaction that was not admitted.`,
-		Example: `  distlock fence sql | psql -v ON_ERROR_STOP=1
-  distlock fence sql --schema app >migrations/0042_fence.sql`,
+A protected table refuses every write by a transaction that was not admitted.
+
+Prefer a schema of its own, and qualify the calls with it: migration tools drop
+unknown tables in the schema public.`,
+		Example: `  distlock fence sql --schema distlock | psql -v ON_ERROR_STOP=1
+  distlock fence sql --schema distlock >migrations/0042_fence.sql`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			name := table
 			if cmd.Flags().Changed("schema") {

@@ -1,9 +1,10 @@
--- The distlock fence for PostgreSQL 14 or later, version 1. This file is one statement, and is safe to run again.
+-- The distlock fence for PostgreSQL 14 or later, version 2. This file is one statement, and is safe to run again.
 --
 --   SELECT distlock_protect('payments', 'billing');       -- once: the table, and its lock
 --   BEGIN; SELECT distlock_admit('billing', 7, 7); ...    -- in each transaction: lock, token, floor
 --
--- Errors have the SQLSTATEs DL001 (stale pass), DL002 (invalid pass), DL003 (no pass) and DL004 (floor not stored).
+-- Errors have the SQLSTATEs DL001 (stale pass), DL002 (invalid pass), DL003 (no pass), DL004 (floor not stored)
+-- and DL005 (floors lost).
 -- Passes are not signed, so the fence stops late and careless writers, but not hostile ones.
 DO $distlock$
 DECLARE
@@ -12,9 +13,13 @@ BEGIN
 PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 PERFORM pg_advisory_xact_lock(hashtextextended('distlock install', 0));
 IF to_regprocedure('{schema}.distlock_version()') IS NOT NULL THEN
-  IF {schema}.distlock_version() > 1 THEN
+  IF {schema}.distlock_version() > 2 THEN
     PERFORM set_config('search_path', caller_path, true);
     RETURN;
+  END IF;
+  IF to_regprocedure('{schema}.distlock_key(bytea)') IS NULL THEN -- it can only have been dropped along with the table
+    RAISE '{table} was dropped, so the floors are lost and stale tokens would be accepted: stop every process that holds an old token, run DROP FUNCTION {schema}.distlock_version, and install again'
+      USING ERRCODE = 'DL005', HINT = 'Keep your migration tool from dropping the table.';
   END IF;
 END IF;
 IF to_regnamespace('{schema}') IS NULL THEN
@@ -27,7 +32,7 @@ IF EXISTS (SELECT FROM pg_proc WHERE pronamespace = '{schema}'::regnamespace AND
   RAISE 'the distlock functions in schema {schema} use another table of floors' USING HINT = 'Name that table, or choose another schema.';
 END IF;
 
-CREATE OR REPLACE FUNCTION {schema}.distlock_version() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 1';
+CREATE OR REPLACE FUNCTION {schema}.distlock_version() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 2';
 
 -- Internal. Returns the key of a resource's advisory lock. The names in a RETURN body are resolved when it is created.
 CREATE OR REPLACE FUNCTION {schema}.distlock_key(resource bytea) RETURNS bigint LANGUAGE sql STABLE
@@ -50,46 +55,119 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_add_admission(admission text) RETUR
 CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint) RETURNS text LANGUAGE sql VOLATILE
   RETURN pg_advisory_xact_lock_shared(key # token)::text || pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token)::text;
 
--- Internal. Waits for a resource's advisory lock. Every half second, it ends the sessions whose token for that
--- resource is below pass_floor. While it ends none, the interval grows, which lets deadlock detection run.
-CREATE OR REPLACE FUNCTION {schema}.distlock_wait(key bigint, pass_floor bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Internal. Lists the other transactions that hold a resource's advisory lock, with their tokens. A prepared one has no pid.
+CREATE OR REPLACE FUNCTION {schema}.distlock_holders(key bigint) RETURNS TABLE (transaction text, pid integer, xids xid[], token bigint)
+LANGUAGE sql VOLATILE AS $$
+  WITH held AS MATERIALIZED (
+    SELECT l.virtualtransaction, l.pid, l.transactionid, CASE WHEN l.locktype = 'advisory' THEN (l.classid::bigint << 32) | l.objid::bigint END AS number
+    FROM pg_locks AS l
+    WHERE l.granted AND l.pid IS DISTINCT FROM pg_backend_pid() AND (l.locktype = 'transactionid'
+      OR (l.locktype = 'advisory' AND l.objsubid = 1 AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())))
+  ), tokens AS (
+    SELECT a.virtualtransaction, a.pid, min(a.number # key) AS token
+    FROM held AS a JOIN held AS b USING (virtualtransaction)
+    WHERE (a.number # key) > 0 AND (b.number # hashtextextended('distlock token', 0)) = (a.number # key)
+      AND a.virtualtransaction IN (SELECT virtualtransaction FROM held WHERE number = key)
+    GROUP BY a.virtualtransaction, a.pid
+  )
+  SELECT t.virtualtransaction, t.pid, ARRAY(SELECT h.transactionid FROM held AS h WHERE h.virtualtransaction = t.virtualtransaction), t.token
+  FROM tokens AS t
+$$;
+
+-- Internal. Waits for a resource's advisory lock, which is shared for the purpose "share", and otherwise exclusive.
+-- For the purpose "raise", it returns without the lock if it finds that another transaction has raised the floor.
+--
+-- It ends a session whose stale transaction it finds twice in a row, the first time after 0.4 s. A pooler may give a
+-- session to another client at any time, so ending a short transaction could hit the next one. While there is nothing to
+-- end, the interval grows, which lets deadlock detection run. Without a lock_timeout, it gives up on a hopeless wait.
+CREATE OR REPLACE FUNCTION {schema}.distlock_wait(name bytea, token bigint, pass_floor bigint, purpose text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
+  key bigint := {schema}.distlock_key(name);
   caller_timeout text := current_setting('lock_timeout');
-  give_up_at timestamptz := clock_timestamp() + nullif(caller_timeout::interval, '0');
-  pause interval := '0.5 seconds';
-  stale_pid integer;
+  time_limit interval := nullif(caller_timeout::interval, '0');
+  began timestamptz := clock_timestamp();
+  pause interval := least('0.4 seconds', time_limit * 0.8);
+  suspects text[];
+  earlier_suspects text[];
+  holder record;
+  acting_role text;
+  obstacle text;
 BEGIN
   LOOP
+    IF purpose = 'raise' AND EXISTS (SELECT FROM {table} AS f WHERE f.id = sha256(name) AND f.floor >= pass_floor) THEN
+      RETURN;
+    END IF;
     BEGIN
-      pause := greatest(least(pause, give_up_at - clock_timestamp()), '1 millisecond');
+      pause := greatest(least(pause, began + time_limit - clock_timestamp()), '1 millisecond');
       PERFORM set_config('lock_timeout', ceil(extract(epoch FROM pause) * 1000)::text, true);
-      PERFORM pg_advisory_xact_lock(key);
+      PERFORM CASE WHEN purpose = 'share' THEN pg_advisory_xact_lock_shared(key) ELSE pg_advisory_xact_lock(key) END;
       PERFORM set_config('lock_timeout', caller_timeout, true);
       RETURN;
     EXCEPTION WHEN lock_not_available THEN
-      pause := least(pause * 3, '1 minute');
-      FOR stale_pid IN
-        WITH held AS MATERIALIZED (
-          SELECT pid, (classid::bigint << 32) | objid::bigint AS number FROM pg_locks
-          WHERE locktype = 'advisory' AND objsubid = 1 AND pid <> pg_backend_pid()
-            AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-        )
-        SELECT DISTINCT pid FROM held AS a JOIN held AS b USING (pid)
-        WHERE (a.number # key) BETWEEN 1 AND pass_floor - 1 AND (b.number # hashtextextended('distlock token', 0)) = (a.number # key)
-      LOOP
-        BEGIN
-          PERFORM pg_terminate_backend(stale_pid);
-          pause := '0.5 seconds';
-        EXCEPTION WHEN insufficient_privilege THEN
-          RAISE WARNING 'waiting for process %, which has a stale distlock token', stale_pid
-            USING HINT = 'To let writers end such a session, give them the same role, or pg_signal_backend.';
-        END;
+      pause := least(pause * 3, '5 seconds');
+      earlier_suspects := suspects;
+      suspects := NULL;
+      obstacle := NULL;
+      PERFORM pg_stat_clear_snapshot();
+      FOR holder IN SELECT * FROM {schema}.distlock_holders(key) LOOP
+        IF holder.token >= pass_floor THEN -- for a semaphore, the database cannot know whether its lease has expired
+          IF holder.token <> token AND EXISTS (SELECT FROM pg_stat_get_activity(holder.pid) AS a WHERE a.pid = holder.pid
+            AND a.state = 'idle in transaction' AND a.state_change < clock_timestamp() - interval '1 minute') THEN
+            obstacle := format('process %s has token %s, and has been idle in its transaction for over a minute: if its lease has ended, '
+              'run SELECT pg_terminate_backend(%1$s), and set idle_in_transaction_session_timeout', holder.pid, holder.token);
+          END IF;
+          CONTINUE;
+        END IF;
+        suspects := suspects || holder.transaction;
+        IF (holder.transaction = ANY (earlier_suspects)) IS NOT TRUE THEN
+          pause := '0.1 seconds';
+        ELSIF holder.pid IS NULL THEN
+          obstacle := format('a prepared transaction has the stale token %s: find it in pg_prepared_xacts, and commit it or roll it back', holder.token);
+        ELSE
+          -- After SET ROLE, only the login role may be allowed to end the session.
+          FOREACH acting_role IN ARRAY ARRAY[current_setting('role'), 'none'] LOOP
+            BEGIN
+              IF acting_role <> current_setting('role') THEN
+                PERFORM set_config('role', acting_role, true);
+              END IF;
+              PERFORM pg_stat_clear_snapshot();
+              PERFORM pg_terminate_backend(a.pid) FROM pg_stat_get_activity(holder.pid) AS a WHERE a.backend_xid = ANY (holder.xids);
+              RAISE SQLSTATE 'DL000'; -- restores the role
+            EXCEPTION WHEN SQLSTATE 'DL000' THEN
+              EXIT;
+            WHEN insufficient_privilege THEN
+              IF acting_role = 'none' THEN
+                obstacle := format('process %s has the stale token %s, and role %I may not end it: end it with pg_terminate_backend(%1$s), '
+                  'and give the writers one login role, or pg_signal_backend', holder.pid, holder.token, session_user);
+              END IF;
+            END;
+          END LOOP;
+        END IF;
       END LOOP;
-      IF clock_timestamp() >= give_up_at THEN
+      IF obstacle IS NOT NULL AND clock_timestamp() >= began + coalesce(time_limit, '10 seconds') THEN
+        RAISE 'gave up waiting for distlock lock %, because %', to_json(encode(name, 'escape')), obstacle USING ERRCODE = 'lock_not_available';
+      ELSIF clock_timestamp() >= began + time_limit AND (earlier_suspects IS NOT NULL OR suspects IS NULL) THEN
         RAISE;
       END IF;
     END;
   END LOOP;
+END $$;
+
+-- Internal. Waits until this transaction may raise a floor, and returns the stored floor. If another connection of
+-- the same holder has raised it in the meantime, it drops the exclusive lock again, so that all of them can share it.
+CREATE OR REPLACE FUNCTION {schema}.distlock_wait_to_raise(name bytea, token bigint, pass_floor bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  stored bigint;
+BEGIN
+  PERFORM {schema}.distlock_show_token({schema}.distlock_key(name), token);
+  PERFORM {schema}.distlock_wait(name, token, pass_floor, 'raise');
+  SELECT coalesce(max(f.floor), 0) INTO stored FROM {table} AS f WHERE f.id = sha256(name);
+  IF stored >= pass_floor THEN
+    RAISE SQLSTATE 'DL000';
+  END IF;
+  RETURN stored;
+EXCEPTION WHEN SQLSTATE 'DL000' THEN
+  RETURN stored;
 END $$;
 
 -- Internal. Reports whether a transaction has ended since this one took its snapshot. A snapshot lists no
@@ -148,7 +226,7 @@ BEGIN
   unused := {schema}.distlock_show_token(key, token);
   IF is_exclusive THEN
     IF NOT pg_try_advisory_xact_lock(key) THEN
-      PERFORM {schema}.distlock_wait(key, pass_floor);
+      PERFORM {schema}.distlock_wait(name, token, pass_floor, 'exclude');
     END IF;
     IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
       PERFORM {schema}.distlock_check_snapshot(name, pass_floor);
@@ -156,7 +234,9 @@ BEGIN
     INSERT INTO {table} AS f (id, resource, floor) VALUES (sha256(name), name, pass_floor)
       ON CONFLICT (id) DO UPDATE SET floor = greatest(f.floor, excluded.floor) RETURNING f.floor INTO stored;
   ELSE
-    unused := pg_advisory_xact_lock_shared(key);
+    IF NOT pg_try_advisory_xact_lock_shared(key) THEN
+      PERFORM {schema}.distlock_wait(name, token, pass_floor, 'share');
+    END IF;
     SELECT f.floor INTO stored FROM {table} AS f WHERE f.id = sha256(name) FOR SHARE;
   END IF;
   IF stored BETWEEN pass_floor AND token THEN
@@ -180,6 +260,9 @@ BEGIN
       HINT = 'Give the name, token and floor of the lock, in that order.';
   END IF;
   SELECT coalesce(max(f.floor), 0) INTO stored FROM {table} AS f WHERE f.id = sha256(bytes);
+  IF stored < floor AND NOT pg_try_advisory_xact_lock({schema}.distlock_key(bytes)) THEN
+    stored := {schema}.distlock_wait_to_raise(bytes, token, floor);
+  END IF;
   IF stored <= token THEN
     stored := {schema}.distlock_lock(bytes, token, floor, stored < floor);
   END IF;
@@ -247,33 +330,90 @@ BEGIN
   RETURN {schema}.distlock_lock_all(name_list, token_list, floor_list, admission);
 END $$;
 
--- Internal. The trigger of a protected table. Its argument is the lock's name.
-CREATE OR REPLACE FUNCTION {schema}.distlock_require() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- Internal. Returns the name of the setting in which a connection sends its pass for a lock.
+CREATE OR REPLACE FUNCTION {schema}.distlock_setting(name text) RETURNS text LANGUAGE sql STABLE
+  RETURN 'distlock.pass_' || left(encode(sha256(convert_to(name, 'UTF8')), 'hex'), 32);
+
+-- Raises the floors of a hold's locks, and returns the options with which a connection presents all their passes.
+-- The names and floors are separated by line breaks, as in the environment of distlock run.
+CREATE OR REPLACE FUNCTION {schema}.distlock_options(names text, token bigint, floors text)
+RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-  setting text;
-  pass text[];
+  pass record;
+  options text;
 BEGIN
-  IF strpos(current_setting('distlock.admitted', true), {schema}.distlock_mark({schema}.distlock_key(convert_to(TG_ARGV[0], 'UTF8')))) > 0 THEN
-    RETURN coalesce(NEW, OLD);
-  END IF;
-  -- Read the value from the connection's start. A later SET may be another client's, left in a pool.
-  setting := set_config('distlock.pass', NULL, true);
-  pass := regexp_match(setting, '^([0-9]{1,16}):([0-9]{1,16}):(.*)$');
+  FOR pass IN SELECT * FROM unnest(regexp_split_to_array(names, chr(10)), string_to_array(floors, chr(10))::bigint[]) AS p (name, floor) LOOP
+    PERFORM {schema}.distlock_admit(pass.name, token, pass.floor);
+    options := concat_ws(' ', options, format('-c %s=%s:%s', {schema}.distlock_setting(pass.name), token, pass.floor));
+  END LOOP;
+  RETURN options;
+END $$;
+
+-- Internal. Admits the connection's pass for a lock, and reports whether it has one. It reads the settings from the
+-- connection's start, because a later SET may be another client's, left in a pool.
+CREATE OR REPLACE FUNCTION {schema}.distlock_admit_connection(name text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  setting text := coalesce(nullif(set_config({schema}.distlock_setting(name), NULL, true), '') || ':' || name, set_config('distlock.pass', NULL, true));
+  pass text[] := regexp_match(setting, '^([0-9]{1,16}):([0-9]{1,16}):(.*)$');
+BEGIN
   IF setting <> '' AND pass IS NULL THEN
     RAISE 'invalid pass: distlock.pass is %', to_json(setting) USING ERRCODE = 'DL002', HINT = 'Set it to TOKEN:FLOOR:NAME.';
-  ELSIF pass[3] IS DISTINCT FROM TG_ARGV[0] THEN
-    RAISE 'writing to % requires a pass for lock %', TG_RELID::regclass, to_json(TG_ARGV[0]) USING ERRCODE = 'DL003',
-      HINT = 'Call {schema}.distlock_admit earlier in the same transaction.';
+  ELSIF pass[3] IS DISTINCT FROM name THEN
+    RETURN false;
   END IF;
-  PERFORM {schema}.distlock_admit(pass[3], pass[1]::bigint, pass[2]::bigint);
-  RETURN coalesce(NEW, OLD);
+  PERFORM {schema}.distlock_admit(name, pass[1]::bigint, pass[2]::bigint);
+  RETURN true;
 END $$;
+
+-- Lets the rest of the transaction write to the protected tables that its role owns, without a pass. It is meant for
+-- migrations and tests. A connection that starts with the setting distlock.bypass=on may do the same.
+CREATE OR REPLACE FUNCTION {schema}.distlock_bypass() RETURNS boolean LANGUAGE sql VOLATILE
+  RETURN {schema}.distlock_add_mark(0) IS NOT NULL;
 
 -- Internal. Returns a table and its partitions or children.
 CREATE OR REPLACE FUNCTION {schema}.distlock_family(target regclass) RETURNS SETOF regclass LANGUAGE sql STABLE AS $$
   WITH RECURSIVE family (oid) AS (SELECT target::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = family.oid)
   SELECT oid::regclass FROM family
 $$;
+
+-- Internal. Fails unless a write that was not admitted may continue. The arguments are those of a trigger.
+CREATE OR REPLACE FUNCTION {schema}.distlock_check_write(name text, target regclass, operation text, level text)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  is_bypassing boolean;
+  is_restoring boolean;
+BEGIN
+  IF {schema}.distlock_admit_connection(name) THEN
+    RETURN;
+  END IF;
+  is_bypassing := strpos(current_setting('distlock.admitted', true), {schema}.distlock_mark(0)) > 0 OR set_config('distlock.bypass', NULL, true) = 'on';
+  -- A parallel pg_restore may create a parent's triggers before it has loaded the partitions. Every dump makes these two settings.
+  is_restoring := operation = 'INSERT' AND current_setting('check_function_bodies') = 'off' AND current_setting('row_security') = 'off';
+  IF EXISTS (SELECT FROM pg_class AS c WHERE c.oid = target AND pg_has_role(c.relowner, 'USAGE')
+    AND (is_bypassing OR (is_restoring AND (c.relkind = 'p' OR (c.relispartition AND level = 'ROW'))))) THEN
+    RETURN;
+  END IF;
+  -- A cascade or a migration may change no row. The trigger distlock_changed_row refuses the first one that it does change.
+  IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND NOT EXISTS (
+    SELECT FROM {schema}.distlock_family(target) AS part
+    WHERE NOT EXISTS (SELECT FROM pg_trigger AS t WHERE t.tgrelid = part AND t.tgname = 'distlock_changed_row' AND t.tgenabled = 'O')
+  ) AND current_setting('session_replication_role') <> 'replica' THEN
+    PERFORM set_config('distlock.unadmitted', 'on', true);
+    RETURN;
+  END IF;
+  RAISE 'writing to % requires a pass for lock %', target, to_json(name) USING ERRCODE = 'DL003',
+    HINT = 'Call {schema}.distlock_admit earlier in the same transaction. For a migration or a test, see distlock_bypass.';
+END $$;
+
+-- Internal. The trigger of a protected table. Its argument is the lock's name. Like distlock_guard, it qualifies every name.
+CREATE OR REPLACE FUNCTION {schema}.distlock_require() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  IF (pg_catalog.strpos(pg_catalog.current_setting('distlock.admitted', true),
+    {schema}.distlock_mark({schema}.distlock_key(pg_catalog.convert_to(TG_ARGV[0], 'UTF8')))) OPERATOR(pg_catalog.>) 0) IS NOT TRUE THEN
+    PERFORM {schema}.distlock_check_write(TG_ARGV[0], TG_RELID::pg_catalog.regclass, TG_OP, TG_LEVEL);
+  END IF;
+  RETURN coalesce(NEW, OLD);
+END $$;
 
 -- Makes a table and its partitions refuse every write without a pass for the named lock. Call it again after adding a
 -- partition, or set each_row, which covers new partitions except for TRUNCATE, and makes bulk writes much slower.
@@ -292,6 +432,10 @@ BEGIN
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_statement BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
       FOR EACH STATEMENT EXECUTE FUNCTION {schema}.distlock_require(%L)', part, name);
+    IF NOT (SELECT relispartition FROM pg_class WHERE oid = part) THEN -- a partition gets its parent's row triggers
+      EXECUTE format('CREATE OR REPLACE TRIGGER distlock_changed_row AFTER UPDATE OR DELETE ON %s FOR EACH ROW
+        WHEN (current_setting(%L, true) = %L) EXECUTE FUNCTION {schema}.distlock_require(%L)', part, 'distlock.unadmitted', 'on', name);
+    END IF;
   END LOOP;
   IF each_row OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = target AND tgname = 'distlock_row') THEN
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_row BEFORE INSERT OR UPDATE OR DELETE ON %s
@@ -309,6 +453,9 @@ BEGIN
   EXECUTE format('DROP TRIGGER IF EXISTS distlock_row ON %s', target);
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('DROP TRIGGER IF EXISTS distlock_statement ON %s', part);
+    IF NOT (SELECT relispartition FROM pg_class WHERE oid = part) THEN
+      EXECUTE format('DROP TRIGGER IF EXISTS distlock_changed_row ON %s', part);
+    END IF;
   END LOOP;
   RETURN target;
 END $$;
