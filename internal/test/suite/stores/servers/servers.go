@@ -245,11 +245,11 @@ func pingSQL(driver string) func(context.Context, string) error {
 // find returns the path of the newest installed version of a program, or an error that says what to
 // install.
 func find(name, debian, pattern string) (string, error) {
-	if found, err := filepath.Glob(pattern); err == nil && len(found) > 0 {
-		return found[len(found)-1], nil
-	}
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil
+	}
+	if found, err := filepath.Glob(pattern); err == nil && len(found) > 0 {
+		return found[len(found)-1], nil
 	}
 	return "", &Missing{name, debian}
 }
