@@ -57,21 +57,21 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint
 
 -- Internal. Lists the other transactions that hold a resource's advisory lock, with their tokens. A prepared one has no pid.
 CREATE OR REPLACE FUNCTION {schema}.distlock_holders(key bigint) RETURNS TABLE (transaction text, pid integer, xids xid[], token bigint)
-LANGUAGE sql VOLATILE AS $$
+LANGUAGE sql VOLATILE SET jit = off AS $$
   WITH held AS MATERIALIZED (
     SELECT l.virtualtransaction, l.pid, l.transactionid, CASE WHEN l.locktype = 'advisory' THEN (l.classid::bigint << 32) | l.objid::bigint END AS number
     FROM pg_locks AS l
     WHERE l.granted AND l.pid IS DISTINCT FROM pg_backend_pid() AND (l.locktype = 'transactionid'
       OR (l.locktype = 'advisory' AND l.objsubid = 1 AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())))
-  ), tokens AS (
-    SELECT a.virtualtransaction, a.pid, min(a.number # key) AS token
-    FROM held AS a JOIN held AS b USING (virtualtransaction)
-    WHERE (a.number # key) > 0 AND (b.number # hashtextextended('distlock token', 0)) = (a.number # key)
-      AND a.virtualtransaction IN (SELECT virtualtransaction FROM held WHERE number = key)
-    GROUP BY a.virtualtransaction, a.pid
+  ), tokens AS ( -- unlike a join, INTERSECT stays fast with thousands of locks
+    SELECT virtualtransaction, number # key AS token FROM held WHERE (number # key) > 0
+    INTERSECT SELECT virtualtransaction, number # hashtextextended('distlock token', 0) FROM held
   )
-  SELECT t.virtualtransaction, t.pid, ARRAY(SELECT h.transactionid FROM held AS h WHERE h.virtualtransaction = t.virtualtransaction), t.token
-  FROM tokens AS t
+  SELECT h.virtualtransaction, h.pid,
+    ARRAY(SELECT x.transactionid FROM held AS x WHERE x.virtualtransaction = h.virtualtransaction AND x.transactionid IS NOT NULL),
+    (SELECT min(t.token) FROM tokens AS t WHERE t.virtualtransaction = h.virtualtransaction)
+  FROM held AS h WHERE h.number = key AND h.virtualtransaction IN (SELECT virtualtransaction FROM tokens)
+  GROUP BY h.virtualtransaction, h.pid
 $$;
 
 -- Internal. Waits for a resource's advisory lock, which is shared for the purpose "share", and otherwise exclusive.
@@ -114,7 +114,7 @@ BEGIN
           IF holder.token <> token AND EXISTS (SELECT FROM pg_stat_get_activity(holder.pid) AS a WHERE a.pid = holder.pid
             AND a.state = 'idle in transaction' AND a.state_change < clock_timestamp() - interval '1 minute') THEN
             obstacle := format('process %s has token %s, and has been idle in its transaction for over a minute: if its lease has ended, '
-              'run SELECT pg_terminate_backend(%1$s), and set idle_in_transaction_session_timeout', holder.pid, holder.token);
+              'run SELECT pg_terminate_backend(%s), and set idle_in_transaction_session_timeout', holder.pid, holder.token, holder.pid);
           END IF;
           CONTINUE;
         END IF;
@@ -137,8 +137,8 @@ BEGIN
               EXIT;
             WHEN insufficient_privilege THEN
               IF acting_role = 'none' THEN
-                obstacle := format('process %s has the stale token %s, and role %I may not end it: end it with pg_terminate_backend(%1$s), '
-                  'and give the writers one login role, or pg_signal_backend', holder.pid, holder.token, session_user);
+                obstacle := format('process %s has the stale token %s, and role %I may not end it: end it with pg_terminate_backend(%s), '
+                  'and give the writers one login role, or pg_signal_backend', holder.pid, holder.token, session_user, holder.pid);
               END IF;
             END;
           END LOOP;
@@ -259,7 +259,8 @@ BEGIN
     RAISE 'invalid pass: token % and floor % for lock %', token, floor, to_json(name) USING ERRCODE = 'DL002',
       HINT = 'Give the name, token and floor of the lock, in that order.';
   END IF;
-  SELECT coalesce(max(f.floor), 0) INTO stored FROM {table} AS f WHERE f.id = sha256(bytes);
+  SELECT f.floor INTO stored FROM {table} AS f WHERE f.id = sha256(bytes);
+  stored := coalesce(stored, 0);
   IF stored < floor AND NOT pg_try_advisory_xact_lock({schema}.distlock_key(bytes)) THEN
     stored := {schema}.distlock_wait_to_raise(bytes, token, floor);
   END IF;
@@ -376,6 +377,27 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_family(target regclass) RETURNS SET
   SELECT oid::regclass FROM family
 $$;
 
+-- Internal. Reports whether an UPDATE or DELETE without a pass has changed no row, as in many cascades and migrations. It is called
+-- before the statement, and again by distlock_statement_end. It reads the session's statistics, because a row trigger would slow down
+-- every write. If they may miss a row, or the second call may not come, it returns false at once.
+CREATE OR REPLACE FUNCTION {schema}.distlock_is_unchanged(target regclass) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  baseline text := 'distlock.changes_' || target::oid;
+  changes text;
+BEGIN
+  SELECT sum(pg_stat_get_xact_tuples_updated(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid)) INTO changes
+    FROM {schema}.distlock_family(target) AS part JOIN pg_class AS c ON c.oid = part LEFT JOIN pg_am AS am ON am.oid = c.relam
+    HAVING bool_and(c.relkind = 'p' OR am.amname IS NOT DISTINCT FROM 'heap') AND current_setting('track_counts') = 'on';
+  IF changes IS NULL OR NOT EXISTS (
+    SELECT FROM pg_trigger AS t JOIN pg_trigger AS e USING (tgrelid, tgenabled)
+    WHERE tgrelid = target AND t.tgname = 'distlock_statement' AND e.tgname = 'distlock_statement_end'
+  ) THEN
+    RETURN false;
+  END IF;
+  PERFORM set_config('distlock.unadmitted', 'on', true);
+  RETURN changes = coalesce(nullif(current_setting(baseline, true), ''), set_config(baseline, changes, true));
+END $$;
+
 -- Internal. Fails unless a write that was not admitted may continue. The arguments are those of a trigger.
 CREATE OR REPLACE FUNCTION {schema}.distlock_check_write(name text, target regclass, operation text, level text)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -393,12 +415,7 @@ BEGIN
     AND (is_bypassing OR (is_restoring AND (c.relkind = 'p' OR (c.relispartition AND level = 'ROW'))))) THEN
     RETURN;
   END IF;
-  -- A cascade or a migration may change no row. The trigger distlock_changed_row refuses the first one that it does change.
-  IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND NOT EXISTS (
-    SELECT FROM {schema}.distlock_family(target) AS part
-    WHERE NOT EXISTS (SELECT FROM pg_trigger AS t WHERE t.tgrelid = part AND t.tgname = 'distlock_changed_row' AND t.tgenabled = 'O')
-  ) AND current_setting('session_replication_role') <> 'replica' THEN
-    PERFORM set_config('distlock.unadmitted', 'on', true);
+  IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND {schema}.distlock_is_unchanged(target) THEN
     RETURN;
   END IF;
   RAISE 'writing to % requires a pass for lock %', target, to_json(name) USING ERRCODE = 'DL003',
@@ -432,10 +449,8 @@ BEGIN
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_statement BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
       FOR EACH STATEMENT EXECUTE FUNCTION {schema}.distlock_require(%L)', part, name);
-    IF NOT (SELECT relispartition FROM pg_class WHERE oid = part) THEN -- a partition gets its parent's row triggers
-      EXECUTE format('CREATE OR REPLACE TRIGGER distlock_changed_row AFTER UPDATE OR DELETE ON %s FOR EACH ROW
-        WHEN (current_setting(%L, true) = %L) EXECUTE FUNCTION {schema}.distlock_require(%L)', part, 'distlock.unadmitted', 'on', name);
-    END IF;
+    EXECUTE format('CREATE OR REPLACE TRIGGER distlock_statement_end AFTER UPDATE OR DELETE ON %s FOR EACH STATEMENT
+      WHEN (current_setting(%L, true) IS NOT NULL) EXECUTE FUNCTION {schema}.distlock_require(%L)', part, 'distlock.unadmitted', name);
   END LOOP;
   IF each_row OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = target AND tgname = 'distlock_row') THEN
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_row BEFORE INSERT OR UPDATE OR DELETE ON %s
@@ -453,9 +468,7 @@ BEGIN
   EXECUTE format('DROP TRIGGER IF EXISTS distlock_row ON %s', target);
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('DROP TRIGGER IF EXISTS distlock_statement ON %s', part);
-    IF NOT (SELECT relispartition FROM pg_class WHERE oid = part) THEN
-      EXECUTE format('DROP TRIGGER IF EXISTS distlock_changed_row ON %s', part);
-    END IF;
+    EXECUTE format('DROP TRIGGER IF EXISTS distlock_statement_end ON %s', part);
   END LOOP;
   RETURN target;
 END $$;

@@ -48,7 +48,7 @@
 // When the database ends that session it rolls the transaction back, so its write cannot arrive late.
 //
 //   - PostgreSQL with distlock's functions (see [Guard.Functions]): a Guard that has waited half a
-//     second ends the sessions with a stale token. The functions also let tables refuse unguarded writes.
+//     second ends the sessions with a stale token, or fails if it cannot. The functions also let tables refuse unguarded writes.
 //   - PostgreSQL without them, or with a Column: the next holder waits as long as its context and
 //     lock_timeout allow. idle_in_transaction_session_timeout ends a session that is frozen between statements.
 //   - MySQL and MariaDB: the next holder waits for innodb_lock_wait_timeout. idle_write_transaction_timeout

@@ -112,7 +112,7 @@ func Postgres(durable Durable) (*Server, error) {
 	return s, err
 }
 
-// PgBouncer starts a pooler in transaction mode in front of a PostgreSQL server. It keeps at most poolSize connections.
+// PgBouncer starts a pooler in transaction mode in front of a PostgreSQL server. It logs in as its client's role, with at most poolSize connections each.
 // Each setting is a further line of its configuration.
 func PgBouncer(postgres *Server, poolSize int, settings ...string) (*Server, error) {
 	pgbouncer, err := find("pgbouncer", "pgbouncer", "/usr/sbin/pgbouncer")
@@ -137,12 +137,14 @@ func PgBouncer(postgres *Server, poolSize int, settings ...string) (*Server, err
 }
 
 const pgbouncerConfig = `[databases]
-* = host=127.0.0.1 port=%s user=test
+* = host=127.0.0.1 port=%s
 [pgbouncer]
 listen_addr = 127.0.0.1
 listen_port = %s
 unix_socket_dir =
-auth_type = any
+auth_type = trust
+auth_user = test
+auth_query = SELECT $1::text, ''
 pool_mode = transaction
 default_pool_size = %d
 log_connections = 0
@@ -242,8 +244,7 @@ func pingSQL(driver string) func(context.Context, string) error {
 	}
 }
 
-// find returns the path of the newest installed version of a program, or an error that says what to
-// install.
+// find returns the path of a program in PATH or else of its newest installed version, or an error that says what to install.
 func find(name, debian, pattern string) (string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil
