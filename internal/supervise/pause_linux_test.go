@@ -303,7 +303,8 @@ func startWithoutLoop(t *testing.T, script string) *watchdog {
 	w := &watchdog{ttl: time.Hour}
 	withoutTracing(w)
 	var err error
-	w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, &syscall.ProcAttr{Env: os.Environ(), Files: stdio, Sys: ownGroup})
+	attr := &syscall.ProcAttr{Env: os.Environ(), Files: stdio, Sys: ownGroup}
+	w.pid, err = syscall.ForkExec("/bin/sh", []string{"sh", "-c", "exec >" + to + "\n" + script}, attr)
 	if err != nil {
 		t.Fatal(err)
 	}

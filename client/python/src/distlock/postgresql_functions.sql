@@ -104,7 +104,7 @@ BEGIN
       PERFORM set_config('lock_timeout', caller_timeout, true);
       RETURN;
     EXCEPTION WHEN lock_not_available THEN
-      pause := least(pause * 3, '5 seconds');
+      pause := least(pause * 3, greatest(current_setting('deadlock_timeout')::interval * 2, '2 seconds'));
       earlier_suspects := suspects;
       suspects := NULL;
       obstacle := NULL;
@@ -380,7 +380,7 @@ $$;
 -- Internal. Reports whether an UPDATE or DELETE without a pass has changed no row, as in many cascades and migrations. It is called
 -- before the statement, and again by distlock_statement_end. It reads the session's statistics, because a row trigger would slow down
 -- every write. If they may miss a row, or the second call may not come, it returns false at once.
-CREATE OR REPLACE FUNCTION {schema}.distlock_is_unchanged(target regclass) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION {schema}.distlock_is_unchanged(target regclass, timing text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   baseline text := 'distlock.changes_' || target::oid;
   changes text;
@@ -394,12 +394,14 @@ BEGIN
   ) THEN
     RETURN false;
   END IF;
-  PERFORM set_config('distlock.unadmitted', 'on', true);
-  RETURN changes = coalesce(nullif(current_setting(baseline, true), ''), set_config(baseline, changes, true));
+  IF timing = 'BEFORE' AND coalesce(current_setting(baseline, true), '') = '' THEN
+    PERFORM set_config('distlock.unadmitted', 'on', true), set_config(baseline, changes, true);
+  END IF;
+  RETURN changes IS NOT DISTINCT FROM current_setting(baseline, true);
 END $$;
 
 -- Internal. Fails unless a write that was not admitted may continue. The arguments are those of a trigger.
-CREATE OR REPLACE FUNCTION {schema}.distlock_check_write(name text, target regclass, operation text, level text)
+CREATE OR REPLACE FUNCTION {schema}.distlock_check_write(name text, target regclass, operation text, level text, timing text)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   is_bypassing boolean;
@@ -409,17 +411,20 @@ BEGIN
     RETURN;
   END IF;
   is_bypassing := strpos(current_setting('distlock.admitted', true), {schema}.distlock_mark(0)) > 0 OR set_config('distlock.bypass', NULL, true) = 'on';
-  -- A parallel pg_restore may create a parent's triggers before it has loaded the partitions. Every dump makes these two settings.
-  is_restoring := operation = 'INSERT' AND current_setting('check_function_bodies') = 'off' AND current_setting('row_security') = 'off';
-  IF EXISTS (SELECT FROM pg_class AS c WHERE c.oid = target AND pg_has_role(c.relowner, 'USAGE')
-    AND (is_bypassing OR (is_restoring AND (c.relkind = 'p' OR (c.relispartition AND level = 'ROW'))))) THEN
+  -- A parallel pg_restore may create a parent's triggers before it has loaded a partition, but not the partition's own.
+  -- Every dump makes these two settings.
+  IF operation = 'INSERT' AND current_setting('check_function_bodies') = 'off' AND current_setting('row_security') = 'off' THEN
+    is_restoring := EXISTS (SELECT FROM {schema}.distlock_family(target) AS part JOIN pg_class AS c ON c.oid = part
+      WHERE c.relispartition AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = part AND tgname = 'distlock_statement'));
+  END IF;
+  IF (is_bypassing OR is_restoring) AND (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = target) THEN
     RETURN;
   END IF;
-  IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND {schema}.distlock_is_unchanged(target) THEN
+  IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND {schema}.distlock_is_unchanged(target, timing) THEN
     RETURN;
   END IF;
   RAISE 'writing to % requires a pass for lock %', target, to_json(name) USING ERRCODE = 'DL003',
-    HINT = 'Call {schema}.distlock_admit earlier in the same transaction. For a migration or a test, see distlock_bypass.';
+    HINT = 'Call {schema}.distlock_admit earlier in the same transaction. In a migration or test, the owner can call {schema}.distlock_bypass.';
 END $$;
 
 -- Internal. The trigger of a protected table. Its argument is the lock's name. Like distlock_guard, it qualifies every name.
@@ -427,7 +432,7 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_require() RETURNS trigger LANGUAGE 
 BEGIN
   IF (pg_catalog.strpos(pg_catalog.current_setting('distlock.admitted', true),
     {schema}.distlock_mark({schema}.distlock_key(pg_catalog.convert_to(TG_ARGV[0], 'UTF8')))) OPERATOR(pg_catalog.>) 0) IS NOT TRUE THEN
-    PERFORM {schema}.distlock_check_write(TG_ARGV[0], TG_RELID::pg_catalog.regclass, TG_OP, TG_LEVEL);
+    PERFORM {schema}.distlock_check_write(TG_ARGV[0], TG_RELID::pg_catalog.regclass, TG_OP, TG_LEVEL, TG_WHEN);
   END IF;
   RETURN coalesce(NEW, OLD);
 END $$;
@@ -438,6 +443,7 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_protect(target regclass, name text,
 RETURNS regclass LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   part regclass;
+  other_floors regtype;
 BEGIN
   IF target IS NULL OR coalesce(name, '') = '' THEN
     RAISE 'distlock_protect needs a table and the name of a lock' USING ERRCODE = 'invalid_parameter_value';
@@ -446,6 +452,9 @@ BEGIN
   ELSIF EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target) THEN
     RAISE '% can be written through its parent', target USING ERRCODE = 'wrong_object_type', HINT = 'Protect the parent table.';
   END IF;
+  SELECT guard.proargtypes[0] INTO other_floors
+    FROM pg_trigger AS t JOIN pg_proc AS f ON f.oid = t.tgfoid JOIN pg_proc AS guard USING (pronamespace)
+    WHERE t.tgrelid = target AND t.tgname = 'distlock_statement' AND guard.proname = 'distlock_guard' AND guard.proargtypes[0] <> '{table}'::regtype;
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_statement BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
       FOR EACH STATEMENT EXECUTE FUNCTION {schema}.distlock_require(%L)', part, name);
@@ -455,6 +464,10 @@ BEGIN
   IF each_row OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = target AND tgname = 'distlock_row') THEN
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_row BEFORE INSERT OR UPDATE OR DELETE ON %s
       FOR EACH ROW EXECUTE FUNCTION {schema}.distlock_require(%L)', target, name);
+  END IF;
+  IF other_floors IS NOT NULL THEN -- the table comes from an installation in another schema
+    EXECUTE format('INSERT INTO {table} AS f (id, resource, floor) SELECT id, resource, floor FROM %s WHERE id = $1
+      ON CONFLICT (id) DO UPDATE SET floor = greatest(f.floor, excluded.floor)', other_floors) USING sha256(convert_to(name, 'UTF8'));
   END IF;
   RETURN target;
 END $$;

@@ -108,6 +108,8 @@ ALTER TABLE $s.p ATTACH PARTITION $s.p2 FOR VALUES IN (2); SELECT $s.distlock_pr
 		{"BEGIN; DELETE FROM $s.t; " + admit7 + "; UPDATE $s.p SET id = id; COMMIT", "ok"},
 		{"CREATE TABLE $s.heir () INHERITS ($s.t); INSERT INTO $s.heir VALUES (1); DELETE FROM $s.t", "DL003"},
 		{"BEGIN; SAVEPOINT s; DELETE FROM $s.orders WHERE false; UPDATE $s.orders SET id = 1", "DL003"},
+		{"CREATE FUNCTION $s.reset() RETURNS void LANGUAGE sql AS 'RESET ALL'; DELETE FROM $s.orders RETURNING $s.reset()", "DL003"},
+		{"SET check_function_bodies = off; SET row_security = off; INSERT INTO $s.p VALUES (1)", "DL003"}, // as after loading a dump
 		{"WITH d AS (DELETE FROM $s.orders RETURNING 1) UPDATE $s.orders SET id = 1 WHERE (SELECT count(*) FROM d) = 0", "DL003"},
 		{"ALTER TABLE $s.orders DISABLE TRIGGER USER; ALTER TABLE $s.orders ENABLE TRIGGER distlock_statement; DELETE FROM $s.orders", "DL003"},
 		{"SELECT $s.distlock_unprotect('$s.p'); SELECT 1 / (count(*) = 0)::int FROM pg_trigger WHERE tgrelid = '$s.p2'::regclass", "ok"},
@@ -260,6 +262,16 @@ for list in first second third; do pg_restore --exit-on-error -L $list -d "$TO" 
 		f.expect(conn, "INSERT INTO $s.p2 VALUES (2)", "DL003")
 		f.expect(conn, "SELECT $s.distlock_admit('job', 6, 6)", "DL001")
 	}
+}
+
+func TestTableTakesItsFloorToAnotherSchema(t *testing.T) {
+	t.Parallel()
+	f := newOwned(t, postgresServer.get(t).DSN)
+	conn := f.connect("")
+	install(t, f.db, "other.floors")
+	f.must(conn, admit7+"; SELECT other.distlock_protect('$s.t', 'job')")
+	f.expect(f.connect("6:6:job"), insert, "DL001")
+	f.expect(conn, "SELECT other.distlock_admit('job', 7, 7); "+insert, "ok")
 }
 
 func TestInstallationReportsLostFloors(t *testing.T) { eachRoute(t, testLostFloors) }
