@@ -492,20 +492,21 @@ func TestSupervisorKillsUnpausedCommand(t *testing.T) {
 	var left atomic.Int64
 	left.Store(int64(time.Hour)) // the watchdog keeps this deadline
 	p, err := s.Start(Command{
-		Path: "/bin/sh", Args: []string{"sh", "-c", "exec sleep 1000"}, Env: os.Environ(), TTL: time.Hour,
+		Path: "/bin/sh", Args: []string{"sh", "-c", "exec sleep 60"}, Env: os.Environ(), TTL: time.Hour,
 		Left: func() time.Duration { return time.Duration(left.Load()) }, MaxPause: func() time.Duration { return time.Hour },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	left.Store(0)
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		<-p.Done()
+		cancel()
+	}()
 	for range 2 {
 		if err := clock.BlockUntilContext(ctx, 1); err != nil {
-			t.Error("the supervisor does not watch the deadline")
-			p.Kill()
-			break
+			t.Fatal("the supervisor does not watch the deadline")
 		}
 		clock.Advance(2 * time.Hour)
 	}

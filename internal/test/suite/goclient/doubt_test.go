@@ -276,7 +276,7 @@ func TestDoReportsDoubtOfSharedLock(t *testing.T) {
 
 // returnFromOldCopy puts a lock in doubt, and starts the server from a copy of its data that is older than
 // that lock. It returns the lock, and its successor with the same lease ID and token.
-func (s *outageScene) returnFromOldCopy() (old, successor *client.Lock) {
+func returnFromOldCopy(s *outageScene) (old, successor *client.Lock) {
 	s.stopServer()
 	backup := s.TempDir()
 	if err := os.CopyFS(backup, os.DirFS(s.dir)); err != nil {
@@ -300,7 +300,7 @@ func (s *outageScene) returnFromOldCopy() (old, successor *client.Lock) {
 func TestDoubtIsResolvedByIdentity(t *testing.T) {
 	for name, resolve := range map[string]func(*client.Lock, context.Context) error{"renewal": (*client.Lock).WaitHeld, "release": (*client.Lock).Release} {
 		runOutageScene(t, func(s *outageScene) {
-			old, successor := s.returnFromOldCopy()
+			old, successor := returnFromOldCopy(s)
 			if err, ok := errors.AsType[*client.LostError](resolve(old, s.Context())); !ok || !strings.Contains(err.Error(), "old copy") {
 				s.Errorf("%s: error = %v, want a loss that names an old copy", name, err)
 			}
