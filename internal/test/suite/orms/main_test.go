@@ -81,7 +81,7 @@ func readPage() error {
 // insertSnippets completes the programs. It fails if the page has a block that no test uses.
 func insertSnippets() error {
 	used := map[string]bool{"install": true, "protect": true, "with-pass": true, "run": true}
-	marker := regexp.MustCompile(`(?m)^([ \t]*)(?://|#) SNIPPET (\S+)$`)
+	marker := regexp.MustCompile(`(?m)^([ \t]*)(?://|#|--) SNIPPET (\S+)$`)
 	err := filepath.WalkDir(work, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
@@ -138,11 +138,20 @@ type fixture struct {
 	db    *sql.DB // connects directly, as the owner of the tables
 	locks *client.Client
 	env   []string
-	name  string // of the database
+	name  string // of the database and its owner
+	dir   string // where commands run
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{T: t, name: fmt.Sprintf("shop_%d", databases.Add(1))}
+	f := newEmptyFixture(t)
+	f.succeeds(blocks["install"])
+	f.exec(createPayments + blocks["protect"])
+	return f
+}
+
+// newEmptyFixture returns a fixture whose database has neither tables nor the fence.
+func newEmptyFixture(t *testing.T) *fixture {
+	f := &fixture{T: t, dir: work, name: fmt.Sprintf("shop_%d", databases.Add(1))}
 	admin := f.open(postgres.DSN)
 	for _, statement := range []string{"CREATE ROLE %s LOGIN", "CREATE DATABASE %[1]s OWNER %[1]s"} {
 		_, err := admin.Exec(fmt.Sprintf(statement, f.name))
@@ -155,8 +164,6 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.connectTo(postgres)
 	f.startLockServer()
-	f.succeeds(blocks["install"])
-	f.exec("CREATE TABLE payments (id serial PRIMARY KEY, amount int NOT NULL);" + blocks["protect"])
 	return f
 }
 
@@ -186,12 +193,18 @@ func (f *fixture) connectTo(s *servers.Server) {
 		"PGX_URL="+address.String(), "JDBC_URL="+jdbc, "POOLED="+pooled)
 }
 
-// usePooler makes later commands share one session through PgBouncer.
+// usePooler makes later commands share one session through PgBouncer. That also applies to the database NAME_test.
 func (f *fixture) usePooler(settings ...string) {
+	// Without these entries, PgBouncer would log in as the superuser.
+	target := fmt.Sprintf(" = host=127.0.0.1 port=%s user=%s", f.address(postgres).Port(), f.name)
+	settings = append(settings, "[databases]", f.name+target, f.name+"_test"+target)
 	pooler, err := servers.PgBouncer(postgres, 1, settings...)
 	check(f.T, err)
 	f.Cleanup(func() { check(f.T, pooler.Stop()) })
 	f.connectTo(pooler)
+	if role := f.succeeds("psql -XAtc 'SELECT session_user'"); role != f.name {
+		f.Fatalf("PgBouncer logs in as %q, want %q", role, f.name)
+	}
 }
 
 func (f *fixture) startLockServer() {
@@ -213,7 +226,7 @@ func (f *fixture) startLockServer() {
 // command returns a shell command that is killed when the test ends.
 func (f *fixture) command(script string) *exec.Cmd {
 	cmd := exec.CommandContext(f.Context(), "sh", "-ec", script)
-	cmd.Dir, cmd.Env = work, f.env
+	cmd.Dir, cmd.Env = f.dir, f.env
 	return cmd
 }
 
@@ -248,4 +261,7 @@ func (f *fixture) expect(query string, want any) {
 	}
 }
 
-const countPayments = "SELECT count(*) FROM payments"
+const (
+	createPayments = "CREATE TABLE payments (id serial PRIMARY KEY, amount int NOT NULL);"
+	countPayments  = "SELECT count(*) FROM payments"
+)

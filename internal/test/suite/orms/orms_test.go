@@ -44,11 +44,11 @@ func (f *fixture) testSnippet(program string) {
 	check(f.T, err)
 	pay := f.start(program)
 	pay("a current pass", "ok")
-	f.expect("SELECT floor FROM distlock_fence", earlier.Token())
+	f.expect("SELECT floor FROM distlock.distlock_fence", earlier.Token())
 	f.expect(countPayments, 1)
 
 	// Without the call's effect, the snippet writes with no pass, in a session that was admitted before.
-	f.exec("CREATE OR REPLACE FUNCTION distlock_admit(name text, token bigint, floor bigint) RETURNS bigint LANGUAGE sql AS 'SELECT floor'")
+	f.exec("CREATE OR REPLACE FUNCTION distlock.distlock_admit(name text, token bigint, floor bigint) RETURNS bigint LANGUAGE sql AS 'SELECT floor'")
 	pay("no pass", "DL003")
 	f.expect(countPayments, 1)
 	f.succeeds(blocks["install"])
@@ -57,7 +57,7 @@ func (f *fixture) testSnippet(program string) {
 	check(f.T, f.locks.Admin().ForceRelease(f.Context(), "billing", 0, "test"))
 	successor, err := f.locks.Acquire(f.Context(), "billing")
 	check(f.T, err)
-	f.exec("SELECT distlock_admit('billing', $1, $1)", successor.Token())
+	f.exec("SELECT distlock.distlock_admit('billing', $1, $1)", successor.Token())
 	pay("a stale pass", "DL001")
 	f.expect(countPayments, 2)
 }

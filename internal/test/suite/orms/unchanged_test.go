@@ -35,7 +35,7 @@ func TestUnchangedPrograms(t *testing.T) {
 func TestStaleHolderDoesNotStartItsProgram(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.exec("SELECT distlock_admit('billing', $1, $1)", int64(1<<53-1))
+	f.exec("SELECT distlock.distlock_admit('billing', $1, $1)", int64(1<<53-1))
 	f.fails(fenced+"true", "is stale")
 }
 
@@ -45,7 +45,7 @@ func TestScriptQuotesNamesAndKeepsOptions(t *testing.T) {
 	f.env = append(f.env, `PGOPTIONS=-c work_mem=7MB -c distlock.pass=1:1:outer`)
 	names := []string{"two  words ", `it's "quoted"`, `back\slash \n\`, "a:b=c,d-e", "$HOME `id` %s & *;", ":name", "zürich/請求\u00a0\u2003à"}
 	for _, name := range names {
-		f.exec("SELECT distlock_protect('payments', $1)", name)
+		f.exec("SELECT distlock.distlock_protect('payments', $1)", name)
 		f.env = append(f.env, "NAME="+name)
 		got := f.succeeds(`distlock run "$NAME" -- ./with-pass ` + insert + ` -qAt -c 'SHOW work_mem'`)
 		if got != "7MB" {
@@ -53,7 +53,7 @@ func TestScriptQuotesNamesAndKeepsOptions(t *testing.T) {
 		}
 	}
 	f.expect(countPayments, len(names))
-	f.expect("SELECT count(*) FROM distlock_fence", len(names))
+	f.expect("SELECT count(*) FROM distlock.distlock_fence", len(names))
 }
 
 func TestProgramWithOwnOptionsHasNoPass(t *testing.T) {
@@ -79,20 +79,62 @@ func TestWriterNeedsOnlyTheDocumentedPrivileges(t *testing.T) {
 	check(t, err)
 	f.exec("GRANT ALL ON payments, payments_id_seq TO " + writer)
 	f.env = append(f.env, "PGUSER="+writer)
+	f.fails(fenced+insert, "does not exist") // the search path skips a schema that the role may not use
+	f.exec("GRANT USAGE ON SCHEMA distlock TO " + writer)
 	f.fails(fenced+insert, "permission denied for table distlock_fence")
-	f.exec("GRANT SELECT, INSERT, UPDATE ON distlock_fence TO " + writer)
+	f.exec("GRANT SELECT, INSERT, UPDATE ON distlock.distlock_fence TO " + writer)
 	f.succeeds(fenced + insert)
 }
 
 func TestScriptFindsAnotherSchemaInTheSearchPath(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	f.succeeds(strings.Replace(blocks["install"], "fence sql", "fence sql --schema app", 1))
+	f.succeeds(strings.Replace(blocks["install"], "--schema distlock", "--schema app", 1))
 	f.env = append(f.env, "PGOPTIONS=-c search_path=app,public")
-	f.succeeds(`psql -c "` + blocks["protect"] + `"`)
+	f.succeeds(`psql -c "SELECT distlock_protect('payments', 'billing')"`)
 	f.succeeds(fenced + insert)
 	f.expect("SELECT count(*) FROM app.distlock_fence", 1)
-	f.expect("SELECT count(*) FROM public.distlock_fence", 0)
+	f.expect("SELECT count(*) FROM distlock.distlock_fence", 0)
+}
+
+func TestScriptFindsAnInstallationInPublic(t *testing.T) {
+	t.Parallel()
+	f := newEmptyFixture(t)
+	f.succeeds(strings.Replace(blocks["install"], " --schema distlock", "", 1))
+	f.exec(createPayments + "SELECT distlock_protect('payments', 'billing')")
+	f.fails(insert, "DL003")
+	f.succeeds(fenced + insert)
+	f.expect("SELECT count(*) FROM public.distlock_fence", 1)
+	f.expect(countPayments, 1)
+}
+
+func TestScriptPresentsSeveralPasses(t *testing.T) {
+	t.Parallel()
+	const (
+		insertOrder = `psql -v VERBOSITY=verbose -c 'INSERT INTO orders VALUES (1)'`
+		insertBoth  = `psql -v VERBOSITY=verbose -c 'INSERT INTO payments (amount) VALUES (50); INSERT INTO orders VALUES (1)'`
+		shipping    = "distlock run shipping -- ./with-pass "
+	)
+	for name, both := range map[string]string{"two locks": "distlock run billing shipping -- ./with-pass ", "nested runs": fenced + shipping} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t)
+			f.exec("CREATE TABLE orders (id int); SELECT distlock.distlock_protect('orders', 'shipping')")
+			f.succeeds(both + insertBoth)
+			f.fails(fenced+insertBoth, "DL003")
+			f.fails(shipping+insertBoth, "DL003")
+
+			// A new holder of one lock makes only that lock's pass stale.
+			old := "PGOPTIONS='" + f.succeeds(both+"printenv PGOPTIONS") + "' "
+			f.succeeds(fenced + "true")
+			f.fails(old+insert, "DL001")
+			f.succeeds(old + insertOrder)
+			f.succeeds(shipping + "true")
+			f.fails(old+insertOrder, "DL001")
+			f.expect(countPayments, 1)
+			f.expect("SELECT count(*) FROM orders", 2)
+		})
+	}
 }
 
 func TestOwnerNeedsNoPassForDDL(t *testing.T) {
