@@ -12,7 +12,8 @@ ln -s "$tools"/node_modules/* node_modules
 ln -s "$repository/client/typescript" node_modules/@distlock/client
 (cd "$repository/client/typescript" && node build.mjs)
 # Generating a client needs no schema engine. These variables disable its download and the update check.
-PRISMA_SCHEMA_ENGINE_BINARY=/bin/false CHECKPOINT_DISABLE=1 "$tools/node_modules/.bin/prisma" generate
+# Two versions of the CLI are installed, so node_modules/.bin/prisma could be either.
+PRISMA_SCHEMA_ENGINE_BINARY=/bin/false CHECKPOINT_DISABLE=1 node "$tools/node_modules/prisma/build/index.js" generate
 "$tools/node_modules/.bin/tsc" --strict --skipLibCheck --target es2022 --module nodenext --lib esnext prisma.mts drizzle.mts
 
 # Leave out the client's module descriptor, which would make javac ignore the class path.

@@ -1,0 +1,2 @@
+-- SNIPPET bypass
+UPDATE payments SET amount = 0 WHERE amount IS NULL;
