@@ -1,8 +1,9 @@
 // Prisma's native schema engine is not an npm package, so this project uses the WebAssembly build that comes with the CLI of
-// Prisma 6. That build reaches the database through the pg adapter, which needs the three corrections below.
+// Prisma 6. That build reaches the database through the pg adapter, which needs the corrections below.
 import { PrismaPg } from "@prisma/adapter-pg";
 
 const [CHAR, TEXT] = [18, 25]; // type OIDs
+const CHARACTER = 6; // a column type of Prisma
 
 async function connect(config) {
   const adapter = await new PrismaPg({ ...config, allowExitOnIdle: true }).connect();
@@ -15,6 +16,14 @@ async function connect(config) {
     for (const field of result.fields ?? []) {
       if (field.dataTypeID === CHAR) field.dataTypeID = TEXT;
     }
+    return result;
+  };
+  // The engine does not accept text for one of those columns. PostgreSQL 18 fills it for every NOT NULL constraint.
+  const queryRaw = adapter.queryRaw.bind(adapter);
+  adapter.queryRaw = async (query) => {
+    const result = await queryRaw(query);
+    const column = result.columnNames.indexOf("constraint_type");
+    if (column >= 0) result.columnTypes[column] = CHARACTER;
     return result;
   };
   return adapter;
