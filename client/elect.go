@@ -61,11 +61,12 @@ func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx co
 func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) (deposed bool, err error) {
 	leading, stop := context.WithCancelCause(l.Context())
 	var waiting sync.WaitGroup
+	inDoubt := false // only the release can show whether fn's result counts
 	defer func() { // runs even if fn panics
 		stop(nil)
 		waiting.Wait()
 		l.endWork()
-		if ctx.Err() == nil && !deposed && errors.Is(l.Err(), ErrInDoubt) {
+		if inDoubt {
 			deposed, err = l.resignInDoubt(ctx, err)
 			return
 		}
@@ -91,7 +92,9 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	}
 	ended := l.Err()
 	isLost := ended != nil && !errors.Is(ended, ErrInDoubt)
-	return leading.Err() != nil || isLost, err
+	deposed = leading.Err() != nil || isLost
+	inDoubt = ended != nil && !deposed
+	return deposed, err
 }
 
 // resignInDoubt releases a lock in doubt, and returns the results for lead. result is that of the leader's function.
