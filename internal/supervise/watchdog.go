@@ -228,7 +228,8 @@ func (w *watchdog) check(now time.Duration) {
 		w.checkLeftovers(s.left)
 		return
 	case w.pause != nil:
-		s.pause, s.isOverdue = w.checkPause(), now >= w.pause.until
+		s.pause = w.checkPause()
+		s.left, s.isOverdue = w.remaining(), bootNow() >= w.pause.until // the pass has taken time, and must not resume too late
 	default:
 		s.mayPause = w.mayPause()
 	}
