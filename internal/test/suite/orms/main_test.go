@@ -193,11 +193,8 @@ func (f *fixture) connectTo(s *servers.Server) {
 		"PGX_URL="+address.String(), "JDBC_URL="+jdbc, "POOLED="+pooled)
 }
 
-// usePooler makes later commands share one session through PgBouncer. That also applies to the database NAME_test.
+// usePooler makes later commands share one session through PgBouncer.
 func (f *fixture) usePooler(settings ...string) {
-	// Without these entries, PgBouncer would log in as the superuser.
-	target := fmt.Sprintf(" = host=127.0.0.1 port=%s user=%s", f.address(postgres).Port(), f.name)
-	settings = append(settings, "[databases]", f.name+target, f.name+"_test"+target)
 	pooler, err := servers.PgBouncer(postgres, 1, settings...)
 	check(f.T, err)
 	f.Cleanup(func() { check(f.T, pooler.Stop()) })

@@ -88,13 +88,13 @@ func TestWriterNeedsOnlyTheDocumentedPrivileges(t *testing.T) {
 
 func TestScriptFindsAnotherSchemaInTheSearchPath(t *testing.T) {
 	t.Parallel()
-	f := newFixture(t)
+	f := newEmptyFixture(t)
 	f.succeeds(strings.Replace(blocks["install"], "--schema distlock", "--schema app", 1))
+	f.exec(createPayments)
 	f.env = append(f.env, "PGOPTIONS=-c search_path=app,public")
 	f.succeeds(`psql -c "SELECT distlock_protect('payments', 'billing')"`)
 	f.succeeds(fenced + insert)
 	f.expect("SELECT count(*) FROM app.distlock_fence", 1)
-	f.expect("SELECT count(*) FROM distlock.distlock_fence", 0)
 }
 
 func TestScriptFindsAnInstallationInPublic(t *testing.T) {
