@@ -62,7 +62,7 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	leading, stop := context.WithCancelCause(l.Context())
 	var waiting sync.WaitGroup
 	inDoubt := false // only the release can show whether fn's result counts
-	defer func() { // runs even if fn panics
+	defer func() {   // runs even if fn panics
 		stop(nil)
 		waiting.Wait()
 		l.endWork()

@@ -182,10 +182,10 @@ func (s *session) startRenewal(now time.Duration, current *connection) bool {
 	return true
 }
 
-// renewalTimeout lets a renewal use all the time that the lease has left, so that no useful response is dropped. A
-// repeat gives up sooner, and so moves the client away from a server that responds to everything but renewals.
+// renewalTimeout lets a renewal use all the time that the lease has left, so that no useful response is dropped. Every
+// other repeat gives up sooner, and so moves the client away from a server that responds to everything but renewals.
 func (s *session) renewalTimeout() time.Duration {
-	if s.pending != nil {
+	if s.pending != nil && s.pending.timeout > s.ttl/4 {
 		return s.ttl / 4
 	}
 	return s.ttl / 2
@@ -299,7 +299,7 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 	defer r.mu.Unlock()
 	now, unknown := r.now(), unknownRequests(resp)
 	for i, s := range b.sessions {
-		if s.pending == b {
+		if s.pending == b || err == nil {
 			s.pending = nil
 		}
 		switch {

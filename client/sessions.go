@@ -74,7 +74,7 @@ type session struct {
 	sent      time.Duration       // when the last acknowledged renewal was sent
 	tried     time.Duration       // when the last renewal was sent
 	next      time.Duration       // when to renew
-	pending   *batch              // the last renewal, until it has ended
+	pending   *batch              // the last renewal, until it has ended or another has succeeded
 	inFlight  bool                // follow is running
 	warned    bool
 	ended     bool // released or lost
