@@ -277,6 +277,7 @@ func TestDoReportsDoubtOfSharedLock(t *testing.T) {
 // returnFromOldCopy puts a lock in doubt, and starts the server from a copy of its data that is older than
 // that lock. It returns the lock, and its successor with the same lease ID and token.
 func returnFromOldCopy(s *outageScene) (old, successor *client.Lock) {
+	lockState(s.T, s.operator, "job") // the cluster gets its ID once it has a leader
 	s.stopServer()
 	backup := s.TempDir()
 	if err := os.CopyFS(backup, os.DirFS(s.dir)); err != nil {
