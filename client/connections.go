@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/internal/clientnet"
@@ -28,8 +27,7 @@ type connections struct {
 	busy       chan struct{}  // signals watchLiveness that a call has begun
 	group      sync.WaitGroup // tracks its goroutines; adding one requires mu and a live ctx
 	network    clientnet.Network
-	lookups    singleflight.Group // by target
-	loneTarget bool               // the user gave one endpoint
+	loneTarget bool // the user gave one endpoint
 
 	// Set by options.
 	dialOptions     []grpc.DialOption

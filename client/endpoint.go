@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -11,10 +12,10 @@ import (
 // endpoint is one place to reach a server. A host name has one for each of its addresses.
 // connections.mu guards the fields, except target and learned.
 type endpoint struct {
-	target    string            // HOST:PORT
-	learned   bool              // a member advertised the target, so it stands for one server
-	address   clientnet.Address // which of the name's addresses it stands for; zero for none
-	resolving bool              // a dial is waiting for the first address
+	target  string            // HOST:PORT
+	learned bool              // a member advertised the target, so it stands for one server
+	address clientnet.Address // which of the name's addresses it stands for; zero for none
+	lookup  context.Context   // of the latest lookup, whose error is its cause; nil before the first
 
 	conn     *connection   // nil until first use
 	failedAt uint64        // the order in which endpoints have failed since the last success; 0 if it has not
@@ -55,8 +56,7 @@ func (e *endpoint) isAt(advertised string) bool {
 	return e.target == advertised || e.address.Primary == advertised || e.address.Fallback == advertised
 }
 
-// rank decides which endpoint is next: the one with the lowest. Every endpoint gets a turn, those in
-// a better state first. After that, the connected ones alternate.
+// rank is lowest for the next endpoint. Every endpoint gets a turn, those in a better state first. After that, the connected ones alternate.
 func rank(s state, failedAt uint64) []uint64 {
 	if s >= down || (s != ready && failedAt > 0) { // a call would probably wait for it in vain
 		return []uint64{1, failedAt, uint64(s)}

@@ -17,31 +17,33 @@ const lookupGrace = 100 * time.Millisecond
 
 // dial opens a TCP connection to an endpoint. It resolves a name itself, so that each address can be an endpoint.
 // gRPC still gets the name, for TLS and for a dialer among the dial options, which replaces this function.
-func (cs *connections) dial(ctx context.Context, e *endpoint) (_ net.Conn, err error) {
+func (cs *connections) dial(ctx context.Context, e *endpoint) (net.Conn, error) {
 	name, port, _ := net.SplitHostPort(e.target)
 	if _, err := netip.ParseAddr(name); err == nil || name == "" || e.learned {
 		return cs.network.Dial(ctx, "tcp", e.target)
 	}
 	var enough <-chan time.Time
 	cs.mu.Lock()
-	e.resolving = e.address.Primary == ""
-	if !e.resolving {
+	if e.address.Primary != "" {
 		enough = time.After(lookupGrace)
 	}
+	if (e.lookup == nil || e.lookup.Err() != nil) && cs.ctx.Err() == nil { // it outlives this dial, or a slow name server would never be in time
+		lookup, end := context.WithCancelCause(cs.ctx)
+		e.lookup = lookup
+		cs.group.Go(func() { end(cs.resolve(e.target, name, port)) })
+	}
+	lookup := cmp.Or(e.lookup, cs.ctx)
 	cs.mu.Unlock()
-	select { // the lookup may outlive this dial, because a slow name server would otherwise never respond in time
-	case result := <-cs.lookups.DoChan(e.target, func() (any, error) { return nil, cs.resolve(e.target, name, port) }):
-		err = result.Err
+	select {
+	case <-lookup.Done():
 	case <-enough:
 	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
 	cs.mu.Lock()
 	address := e.address
-	e.resolving = false
 	cs.mu.Unlock()
 	if address.Primary == "" {
-		return nil, cmp.Or(err, errors.New("the DNS lookup returned no address"))
+		return nil, cmp.Or(context.Cause(lookup), errors.New("no response to the DNS lookup"))
 	}
 	return cs.network.DialAddress(ctx, address)
 }
@@ -77,7 +79,7 @@ func (cs *connections) resolve(target, name, port string) error {
 
 // describeSilence says what a call has been waiting for. The caller must hold connections.mu.
 func (e *endpoint) describeSilence() string {
-	if e.resolving {
+	if e.address.Primary == "" && e.lookup != nil && e.lookup.Err() == nil {
 		return "no response to the DNS lookup"
 	}
 	return noResponse
