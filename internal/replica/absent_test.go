@@ -141,6 +141,7 @@ func TestMemberWithLeaderRejectsStranger(t *testing.T) {
 		leader := c.leader()
 		c.waitConverged(leader)
 		follower := c.nodes[c.others(leader)[0]]
+		eventually(t, "the follower has noticed its leader", func() bool { return follower.leader.get().id != "" })
 		stranger := c.start(Config{NodeID: "n9", PeerAddress: memnet.Address(), Join: true})
 		claimMembership(t, stranger, follower)
 		if err := stranger.peers.Probe(follower.endpoint(), time.Second); !isRemoved(err) {
