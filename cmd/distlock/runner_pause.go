@@ -96,7 +96,7 @@ func (r *runner) pauseExit(lock *client.Lock, result supervise.Result) error {
 	case result.PauseFailure == supervise.PauseContinued:
 		err = fmt.Errorf("another process continued the paused command before a server confirmed %s", lockNoun(lock))
 	case result.PauseFailure == supervise.PauseIncomplete:
-		err = fmt.Errorf("%s could not be renewed, and a process could not be paused", lockNoun(lock))
+		err = fmt.Errorf("%s could not be renewed, and a process could not be paused in time", lockNoun(lock))
 	default:
 		return nil
 	}

@@ -510,8 +510,8 @@ func TestSupervisorKillsUnpausedCommand(t *testing.T) {
 		}
 		clock.Advance(2 * time.Hour)
 	}
-	if got, err := p.Wait(); err != nil || !got.Killed {
-		t.Errorf("Wait = %+v, %v; want a killed command", got, err)
+	if got, err := p.Wait(); err != nil || !got.Killed || got.PauseFailure != PauseIncomplete {
+		t.Errorf("Wait = %+v, %v; want a command that was killed for an incomplete pause", got, err)
 	}
 }
 

@@ -97,10 +97,10 @@ type Result struct {
 	Leftovers    string         // names the descendants that were killed because they outlasted Command.Linger
 	Left         []string       // descendants that could not be killed
 
-	PauseFailure PauseFailure // why the watchdog killed a command that it was pausing, or 0
+	PauseFailure PauseFailure // why the command was killed although it had a MaxPause, or 0
 }
 
-// PauseFailure says why the watchdog killed a command that it had begun to pause.
+// PauseFailure says why a command was killed when it should have been paused.
 type PauseFailure int
 
 // The ways in which a pause can fail.

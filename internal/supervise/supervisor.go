@@ -89,8 +89,9 @@ type Process struct {
 	result  Result
 	err     error
 
-	deadline deadlineFile
-	isPaused atomic.Bool
+	deadline    deadlineFile
+	isPaused    atomic.Bool
+	missedPause atomic.Bool // requirePause has killed the command
 }
 
 // Start starts a command. It fails only if the supervision cannot be set up. If the command itself
@@ -257,6 +258,9 @@ func (p *Process) listen() {
 	if !reported { // the watchdog was killed
 		p.result = Result{WatchdogDied: true, Left: p.killDescendants()}
 	}
+	if p.missedPause.Load() && !p.result.Asked {
+		p.result.PauseFailure = cmp.Or(p.result.PauseFailure, PauseIncomplete)
+	}
 	p.deadline.remove()
 	p.restoreTerminal()
 }
@@ -286,6 +290,7 @@ func (p *Process) requirePause() {
 		}
 		isOverdue := p.command.Left() <= 0 && !p.isPaused.Load()
 		if isOverdue && wasOverdue {
+			p.missedPause.Store(p.command.MaxPause() > 0)
 			p.Kill()
 			return
 		}

@@ -230,7 +230,7 @@ func (w *watchdog) check(now time.Duration) {
 	case w.pause != nil:
 		s.pause = w.checkPause()
 		s.left, s.isOverdue = w.remaining(), bootNow() >= w.pause.until // the pass has taken time, and must not resume too late
-	default:
+	case untilTerm(s.left, s.ttl) <= 0: // mayPause reads /proc
 		s.mayPause = w.mayPause()
 	}
 	w.perform(decide(s))
