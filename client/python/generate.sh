@@ -19,3 +19,4 @@ cp details.proto "$work/distlock/proto/details.proto"
 "$tools/bin/python" -m grpc_tools.protoc -I "$work" --python_out=src --pyi_out=src --grpc_python_out=src "$work/distlock/stubs/distlock.proto"
 # The guards run the scripts and statements of the Go packages redisfence and sqlfence.
 cp ../../fence/redisfence/*.lua ../../fence/sqlfence/*.sql ../../fence/sqlfence/*.regexp src/distlock/
+rm src/distlock/postgresql_functions.sql # only the server binary installs them

@@ -41,7 +41,7 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_key(resource bytea) RETURNS bigint 
 -- Internal. Returns what an admitted transaction adds to the setting distlock.admitted. It includes the
 -- transaction's ID, so a value that stays in a pooled connection admits nobody.
 CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE
-  RETURN '<' || pg_current_xact_id()::text || ' ' || key::text || '>';
+  RETURN format('<%s %s>', pg_current_xact_id(), key);
 
 -- Internal. Lets the transaction write to the tables that a resource's lock protects.
 CREATE OR REPLACE FUNCTION {schema}.distlock_add_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE
@@ -53,7 +53,7 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_add_admission(admission text) RETUR
 
 -- Internal. Takes the two locks that show a token to distlock_wait. One alone could be mistaken for another lock.
 CREATE OR REPLACE FUNCTION {schema}.distlock_show_token(key bigint, token bigint) RETURNS text LANGUAGE sql VOLATILE
-  RETURN pg_advisory_xact_lock_shared(key # token)::text || pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token)::text;
+  RETURN concat(pg_advisory_xact_lock_shared(key # token), pg_advisory_xact_lock_shared(hashtextextended('distlock token', 0) # token));
 
 -- Internal. Lists the other transactions that hold a resource's advisory lock, with their tokens. A prepared one has no pid.
 CREATE OR REPLACE FUNCTION {schema}.distlock_holders(key bigint) RETURNS TABLE (transaction text, pid integer, xids xid[], token bigint)
@@ -74,6 +74,28 @@ LANGUAGE sql VOLATILE SET jit = off AS $$
   GROUP BY h.virtualtransaction, h.pid
 $$;
 
+-- Internal. Ends a session if it is still in one of the given transactions. Returns false if that is not permitted.
+CREATE OR REPLACE FUNCTION {schema}.distlock_end_session(process integer, xids xid[]) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  acting_role text;
+BEGIN
+  FOREACH acting_role IN ARRAY ARRAY[current_setting('role'), 'none'] LOOP -- after SET ROLE, only the login role may have the privilege
+    BEGIN
+      IF acting_role <> current_setting('role') THEN
+        PERFORM set_config('role', acting_role, true);
+      END IF;
+      PERFORM pg_stat_clear_snapshot();
+      PERFORM pg_terminate_backend(a.pid) FROM pg_stat_get_activity(process) AS a WHERE a.backend_xid = ANY (xids);
+      RAISE SQLSTATE 'DL000'; -- restores the role
+    EXCEPTION WHEN SQLSTATE 'DL000' THEN
+      RETURN true;
+    WHEN insufficient_privilege THEN
+      CONTINUE;
+    END;
+  END LOOP;
+  RETURN false;
+END $$;
+
 -- Internal. Waits for a resource's advisory lock, which is shared for the purpose "share", and otherwise exclusive.
 -- For the purpose "raise", it returns without the lock if it finds that another transaction has raised the floor.
 --
@@ -90,7 +112,6 @@ DECLARE
   suspects text[];
   earlier_suspects text[];
   holder record;
-  acting_role text;
   obstacle text;
 BEGIN
   LOOP
@@ -123,25 +144,9 @@ BEGIN
           pause := '0.1 seconds';
         ELSIF holder.pid IS NULL THEN
           obstacle := format('a prepared transaction has the stale token %s: find it in pg_prepared_xacts, and commit it or roll it back', holder.token);
-        ELSE
-          -- After SET ROLE, only the login role may be allowed to end the session.
-          FOREACH acting_role IN ARRAY ARRAY[current_setting('role'), 'none'] LOOP
-            BEGIN
-              IF acting_role <> current_setting('role') THEN
-                PERFORM set_config('role', acting_role, true);
-              END IF;
-              PERFORM pg_stat_clear_snapshot();
-              PERFORM pg_terminate_backend(a.pid) FROM pg_stat_get_activity(holder.pid) AS a WHERE a.backend_xid = ANY (holder.xids);
-              RAISE SQLSTATE 'DL000'; -- restores the role
-            EXCEPTION WHEN SQLSTATE 'DL000' THEN
-              EXIT;
-            WHEN insufficient_privilege THEN
-              IF acting_role = 'none' THEN
-                obstacle := format('process %s has the stale token %s, and role %I may not end it: end it with pg_terminate_backend(%s), '
-                  'and give the writers one login role, or pg_signal_backend', holder.pid, holder.token, session_user, holder.pid);
-              END IF;
-            END;
-          END LOOP;
+        ELSIF NOT {schema}.distlock_end_session(holder.pid, holder.xids) THEN
+          obstacle := format('process %s has the stale token %s, and role %I may not end it: end it with pg_terminate_backend(%s), '
+            'and give the writers one login role, or pg_signal_backend', holder.pid, holder.token, session_user, holder.pid);
         END IF;
       END LOOP;
       IF obstacle IS NOT NULL AND clock_timestamp() >= began + coalesce(time_limit, '10 seconds') THEN
