@@ -109,6 +109,9 @@ ALTER TABLE $s.p ATTACH PARTITION $s.p2 FOR VALUES IN (2); SELECT $s.distlock_pr
 		{"CREATE TABLE $s.heir () INHERITS ($s.t); INSERT INTO $s.heir VALUES (1); DELETE FROM $s.t", "DL003"},
 		{"BEGIN; SAVEPOINT s; DELETE FROM $s.orders WHERE false; UPDATE $s.orders SET id = 1", "DL003"},
 		{"CREATE FUNCTION $s.reset() RETURNS void LANGUAGE sql AS 'RESET ALL'; DELETE FROM $s.orders RETURNING $s.reset()", "DL003"},
+		{"CREATE FUNCTION $s.again() RETURNS void LANGUAGE sql AS 'DELETE FROM $s.orders WHERE false'; DELETE FROM $s.orders RETURNING $s.again()", "DL003"},
+		{`SELECT $s.distlock_protect('$s.orders', 'job', each_row => true);
+CREATE TABLE $s.parent (id int); ALTER TABLE $s.orders INHERIT $s.parent; DELETE FROM $s.parent`, "DL003"},
 		{"SET check_function_bodies = off; SET row_security = off; INSERT INTO $s.p VALUES (1)", "DL003"}, // as after loading a dump
 		{"WITH d AS (DELETE FROM $s.orders RETURNING 1) UPDATE $s.orders SET id = 1 WHERE (SELECT count(*) FROM d) = 0", "DL003"},
 		{"ALTER TABLE $s.orders DISABLE TRIGGER USER; ALTER TABLE $s.orders ENABLE TRIGGER distlock_statement; DELETE FROM $s.orders", "DL003"},
@@ -169,6 +172,22 @@ func testWorkersShare(t *testing.T, dsn string) {
 	f.awaitWaiters(4)
 	f.must(first, "COMMIT")
 	workers.Wait()
+}
+
+// TestQueuedRaiseJoinsSharers covers a worker that still waits for the exclusive lock when the floor has been raised.
+func TestQueuedRaiseJoinsSharers(t *testing.T) {
+	t.Parallel()
+	f := newOwned(t, postgresServer.get(t).DSN)
+	first, sharer, worker := f.connect(""), f.connect(""), f.connect("")
+	f.must(first, "SELECT $s.distlock_admit('job', 7, 6)")
+	f.must(first, "BEGIN; "+admit7)
+	var waiters sync.WaitGroup
+	waiters.Go(func() { f.expect(sharer, "BEGIN; SELECT $s.distlock_admit('job', 7, 6)", "ok") }) // it never commits
+	f.awaitWaiters(1)
+	waiters.Go(func() { f.expect(worker, "SET lock_timeout = '20s'; "+admit7, "ok") })
+	f.awaitWaiters(2)
+	f.must(first, "COMMIT")
+	waiters.Wait()
 }
 
 // TestTakeoverSparesShortTransactions replaces a stale transaction in its session, as a pooler does, while a successor waits.
@@ -235,6 +254,39 @@ func TestSuccessorNamesWhatItCannotEnd(t *testing.T) {
 			}
 			f.expect(frozen, "COMMIT", "ok")
 		})
+	}
+}
+
+func TestSuccessorNamesPreparedTransaction(t *testing.T) {
+	t.Parallel()
+	f := newOwned(t, postgresServer.get(t).DSN)
+	conn := f.connect("")
+	functions, _ := f.guard.Functions()
+	f.must(conn, strings.ReplaceAll(functions, "'10 seconds'", "'0'"))
+	f.must(conn, "BEGIN; "+admit7+"; PREPARE TRANSACTION '$s'")
+	defer f.must(conn, "ROLLBACK PREPARED '$s'")
+	err := f.connect("").Exec(t.Context(), f.expand("SET statement_timeout = '20s'; SELECT $s.distlock_admit('job', 8, 8)")).Close()
+	if err == nil || !strings.Contains(err.Error(), "pg_prepared_xacts") {
+		t.Errorf("error = %v, want one that names pg_prepared_xacts", err)
+	}
+}
+
+// TestOnlyRestoresLoadNewPartitions varies each sign of a restore in progress.
+func TestOnlyRestoresLoadNewPartitions(t *testing.T) {
+	t.Parallel()
+	f := newOwned(t, postgresServer.get(t).DSN)
+	conn := f.connect("")
+	f.must(conn, `CREATE TABLE $s.p (id int) PARTITION BY LIST (id); SELECT $s.distlock_protect('$s.p', 'job', each_row => true);
+CREATE TABLE $s.p1 PARTITION OF $s.p FOR VALUES IN (1); CREATE TABLE $s.heir () INHERITS ($s.t)`)
+	const bodies, security = "SET LOCAL check_function_bodies = off; ", "SET LOCAL row_security = off; "
+	for _, row := range [][2]string{
+		{bodies + security + "INSERT INTO $s.p1 VALUES (1)", "ok"},
+		{bodies + "INSERT INTO $s.p1 VALUES (1)", "DL003"},
+		{security + "INSERT INTO $s.p1 VALUES (1)", "DL003"},
+		{bodies + security + "DELETE FROM $s.p1", "DL003"},
+		{bodies + security + insert, "DL003"},
+	} {
+		f.expect(conn, row[0], row[1])
 	}
 }
 

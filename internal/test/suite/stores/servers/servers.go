@@ -98,7 +98,8 @@ func Postgres(durable Durable) (*Server, error) {
 		return nil, err
 	}
 	s, err := start(as, dir, func(port string) ([]string, string) {
-		args := []string{postgres, "-D", data, "-p", port, "-k", dir, "-c", "listen_addresses=127.0.0.1", "-c", "max_connections=200"}
+		args := []string{postgres, "-D", data, "-p", port, "-k", dir, "-c", "listen_addresses=127.0.0.1", "-c", "max_connections=200",
+			"-c", "max_prepared_transactions=2"}
 		if !durable {
 			args = append(args, "-c", "fsync=off", "-c", "synchronous_commit=off", "-c", "full_page_writes=off")
 		}
