@@ -131,7 +131,7 @@ SHORT       ?=
 SHORT_FLAGS := -short -skip '^TestBenchBeside$$|MeetsTheContract/(MariaDB|SQLite)/^Concurrent$$'
 
 .PHONY: stores
-stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-grpcio, python3-psycopg2, python3-pytest, python3-redis)
+stores: ## test the guards against real PostgreSQL, MariaDB and Redis, and the benchmark comparison with Redis and etcd (needs postgresql, pgbouncer, mariadb-server, redis-server, etcd-server, python3-h2, python3-psycopg2, python3-pytest, python3-redis)
 	cd internal/test/suite/stores && $(GO) vet ./... && $(GO) test -vet=off -count=1 -timeout 15m $(if $(SHORT),$(SHORT_FLAGS)) ./...
 
 # The directory for the screenshots in docs/console.md. If it is empty, none are taken.
@@ -182,14 +182,14 @@ examples: ## run the Go programs in docs/examples and the guarded writes in the 
 ##@ Clients
 
 .PHONY: python
-python: build ## build the Python client and test it with Debian's gRPC and the latest gRPC (needs python3-grpcio, python3-pytest, python3-redis, python3-venv, redis-server)
+python: build ## build the Python client and test it with Debian's libraries and the latest ones (needs python3-grpcio, python3-h2, python3-pytest, python3-redis, python3-venv, redis-server)
 	client/python/check.sh $(TOOLS)/python-client $(CURDIR)/distlock
 
 PYTHON_DRIVERS := aiosqlite asyncpg django pg8000 'psycopg[binary]' psycopg2-binary sqlalchemy
 
 .PHONY: python-integration
 python-integration: ## test the Python SQL guards with asyncpg, psycopg, pg8000, Django and SQLAlchemy (needs postgresql, pgbouncer, python3-venv)
-	test -x $(TOOLS)/python-drivers/bin/pytest || { python3 -m venv $(TOOLS)/python-drivers && $(TOOLS)/python-drivers/bin/pip install -q --no-compile grpcio protobuf pytest $(PYTHON_DRIVERS); }
+	test -x $(TOOLS)/python-drivers/bin/pytest || { python3 -m venv $(TOOLS)/python-drivers && $(TOOLS)/python-drivers/bin/pip install -q --no-compile h2 protobuf pytest $(PYTHON_DRIVERS); }
 	cd internal/test/suite/stores && PYTHON_WITH_DRIVERS=$(TOOLS)/python-drivers/bin/python $(GO) test -vet=off -count=1 -timeout 5m -v -run '^TestPythonDrivers$$' .
 
 .PHONY: typescript
@@ -307,7 +307,7 @@ check-explorations: ## fail unless the explorations have passed for this tree
 	$(GO) run ./internal/test/cmd/explorer -check
 
 .PHONY: explore-agreement
-explore-agreement: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio, Node.js 20 with npm, and JDK 17 with Maven)
+explore-agreement: ## check for BUDGET that clients and servers agree on held locks under faults and delayed responses (needs python3-grpcio, python3-h2, Node.js 20 with npm, and JDK 17 with Maven)
 	$(GO) run ./internal/test/cmd/explorer -budget $(BUDGET) -run '^believe'
 
 .PHONY: explore-attacks

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the wheel, and tests it in a virtual environment with the gRPC and protobuf releases that were
+# Builds the wheel, and tests it in a virtual environment with the releases of its dependencies that were
 # current when that was created. It also tests the same code with Debian's packages: in part or, with
 # FULL=1, including the conformance suite. FULL=1 also runs that suite without the stream.
 set -eu
@@ -10,6 +10,7 @@ test -x "$tools/build/bin/mypy" || {
 	python3 -m venv "$tools/build"
 	"$tools/build/bin/pip" install -q --no-compile build mypy types-grpcio types-protobuf pytest
 }
+"$tools/build/bin/pip" install -q --no-compile h2 freezegun # for their types
 rm -rf build dist
 # Build with the oldest setuptools that pyproject.toml allows, which must not report a deprecation.
 # internal/test/suite/dependency builds with the current one.
@@ -18,12 +19,11 @@ rm -rf build dist
 rm -rf build src/*.egg-info
 if grep deprecated "$tools/build.log"; then exit 1; fi
 
-# Run the conformance suite for threads and asyncio. Forks occasionally hang with Debian's gRPC. Parallelism is low because Python starts
-# slowly.
+# Run the conformance suite for threads and asyncio. Parallelism is low because Python starts slowly.
 suite() {
 	name=$1 without=$2
 	shift 2
-	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "silence,$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
+	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"
 }
 (cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)
@@ -31,7 +31,7 @@ suite() {
 	export PYTHONPATH="$PWD/src"
 	/usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
 	test -n "${FULL:-}" || exit 0
-	suite threads-debian cancel,fork /usr/bin/python3 "$PWD/tests/program.py"
+	suite threads-debian cancel /usr/bin/python3 "$PWD/tests/program.py"
 	suite asyncio-debian fork /usr/bin/python3 "$PWD/tests/program_async.py"
 ) &
 debian=$!
@@ -39,7 +39,7 @@ trap wait EXIT
 test -d "$tools/current" || python3 -m venv --without-pip "$tools/current"
 pip() { "$tools/build/bin/pip" --python "$tools/current" "$@"; }
 pip uninstall -qq -y distlock-py # every build has the same version
-pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet gevent pydantic redis
+pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet freezegun gevent pydantic redis
 (
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
 	suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"

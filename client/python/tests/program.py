@@ -10,6 +10,7 @@ import time
 from typing import Any, Dict, Set
 
 import distlock
+from distlock import clock
 
 Answer = Dict[str, Any]
 
@@ -116,8 +117,8 @@ class Program:
 
 def jump(seconds: float) -> Answer:
     """Advances the clock that measures leases but not the timers, as a suspension does."""
-    read = time.clock_gettime
-    time.clock_gettime = lambda clock: read(clock) + seconds
+    read = clock._lease_clock
+    clock._lease_clock = lambda: read() + seconds
     return {}
 
 

@@ -181,7 +181,7 @@ def test_releasing_a_lost_lock_does_not_wait(distlock_server: str, monkeypatch: 
     with distlock.Client(distlock_server) as client, concurrent.futures.ThreadPoolExecutor() as pool:
         lock, lease = client.lock("gone", ttl=0.5).acquire(), client.lease(ttl=0.5)
         with monkeypatch.context() as patch:
-            patch.setattr(client._core.servers, "call_once", silent)
+            patch.setattr(client._core.servers, "renew", silent)
             patch.setattr(client._core.servers, "call", silent)
             while not (lock.lost and lease._state.ended):
                 time.sleep(0.01)
@@ -532,29 +532,13 @@ def test_handover(distlock_server: str) -> None:
 
 
 def test_client_recovers_from_missing_token_file(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The liveness probe resumes, and the failed release is retried."""
-    with distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
-        lock, servers = client.lock("tokened", ttl=60).acquire(), client._core.servers
-        lives, missed, looked = servers._is_alive, threading.Event(), threading.Event()
-
-        def missing() -> None:
-            missed.set()
-            raise distlock.InvalidError("no such file")
-
-        async def look(*what: Any) -> bool:
-            alive = await lives(*what)
-            looked.set()
-            return alive
-
-        monkeypatch.setattr(servers, "_is_alive", look)
-        servers.waiting += 1  # simulates a lock wait
+    """The failed release is retried."""
+    with distlock.Client(distlock_server, unary=True) as client, distlock.Client(distlock_server) as other:
+        lock = client.lock("tokened", ttl=60).acquire()
         with monkeypatch.context() as patch:
-            patch.setattr(servers, "metadata", missing)
-            assert missed.wait(20)
+            patch.setattr(client._core.servers, "headers", mock.Mock(side_effect=distlock.InvalidError("no such file")))
             with pytest.raises(distlock.InvalidError, match="no such file"):
                 lock.release()
-            looked.clear()
-        assert looked.wait(20)
         while other.get("tokened").holders:
             time.sleep(0.01)
 
@@ -573,14 +557,17 @@ def test_last_token_is_used_while_file_is_missing(tmp_path: Path) -> None:
     file.touch(0o600)
     file.write_text("one")
     with distlock.Client(token_file=str(file)) as client:
-        shown = client._core.servers.metadata()
+
+        def shown() -> object:
+            return client._core.servers.headers(pb.GetRequest)
+
         file.write_text("")
-        assert client._core.servers.metadata() == shown
+        assert shown() == [("authorization", "Bearer one")]
         file.unlink()
-        assert client._core.servers.metadata() == shown
+        assert shown() == [("authorization", "Bearer one")]
         file.touch(0o600)
         file.write_text("two")
-        assert client._core.servers.metadata() == (("authorization", "Bearer two"),)
+        assert shown() == [("authorization", "Bearer two")]
 
 
 def test_watch_survives_token_rotation(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -1004,7 +991,7 @@ def test_watch_misses_no_events_across_reconnects(distlock_server: str) -> None:
         assert (first.kind, first.name) == (first.KIND_GRANTED, "watched/1") and next(events).kind == first.KIND_ENDED
 
         async def cut() -> None:
-            client._core.servers.close()
+            client._core.servers.endpoints.close()
 
         run(cut())
         with other.lock("watched/2", "elsewhere") as lock:
@@ -1016,23 +1003,16 @@ def test_watch_misses_no_events_across_reconnects(distlock_server: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["observe", "watch"])
-def test_watcher_leaves_an_unresponsive_server(kind: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watcher_leaves_an_unresponsive_server(kind: str, distlock_server: str) -> None:
     """A watcher holds no locks, so it makes no other call that would detect the silence."""
-    with concurrent.futures.ThreadPoolExecutor() as pool, distlock.Client(distlock_server) as client, distlock.Client(distlock_server) as other:
-        left = threading.Event()
-
-        async def silent(*_: Any) -> bool:
-            left.set()
-            return False
-
-        monkeypatch.setattr(client._core.servers, "_is_alive", silent)
-        states = client.observe("silent") if kind == "observe" else client.watch("silent", next_revision(other))
-        if kind == "observe":
-            assert next(states) is None
-        later = pool.submit(next, states)
-        assert left.wait(20)
-        other.lock("silent").acquire()
-        assert later.result()
+    with relay(distlock_server) as (endpoint, send_signal), distlock.Client(endpoint, distlock_server) as client, distlock.Client(distlock_server) as other:
+        states: Iterator[Any] = client.observe(f"silent {kind}") if kind == "observe" else client.watch(f"silent {kind}", next_revision(other))
+        lock = other.lock(f"silent {kind}").acquire()
+        assert next(states)
+        send_signal(signal.SIGSTOP)
+        lock.release()
+        ended = next(states)
+        assert ended is None if kind == "observe" else ended.kind == ended.KIND_ENDED
 
 
 def test_asyncio_watches_and_sets_values(distlock_server: str) -> None:
@@ -1096,8 +1076,8 @@ use(sys.argv[2])
 
 @pytest.mark.parametrize("child", ("Client", "Distlock"))
 @pytest.mark.parametrize("parent", ("Client", "Distlock"))
-@pytest.mark.parametrize("supported, outcome", (("1", "works"), ("0", "refused"), ("", "refused")))
-def test_forked_child_needs_grpc_fork_support(supported: str, outcome: str, parent: str, child: str, distlock_server: str) -> None:
+@pytest.mark.parametrize("supported", ("1", "0", ""))
+def test_only_the_original_classes_need_grpc_fork_support(supported: str, parent: str, child: str, distlock_server: str) -> None:
     """Without gRPC's fork support, the child could hang.
 
     The program runs in its own process, because gRPC cannot fork while other threads use it, as the
@@ -1106,7 +1086,7 @@ def test_forked_child_needs_grpc_fork_support(supported: str, outcome: str, pare
     chosen = [f"GRPC_ENABLE_FORK_SUPPORT={supported}"] if supported else ["-u", "GRPC_ENABLE_FORK_SUPPORT"]
     command = ["env", *chosen, sys.executable, "-c", FORKS, distlock_server, parent, child]
     program = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True)
-    assert program.stdout == outcome + "\n"
+    assert program.stdout == ("refused\n" if parent == child == "Distlock" and supported != "1" else "works\n")
 
 
 def test_forked_child_cannot_use_parent_client(distlock_server: str) -> None:
@@ -1139,7 +1119,7 @@ def test_forked_child_cannot_close_parent_asyncio_client(distlock_server: str, m
     async def program() -> None:
         async with distlock.AsyncClient(distlock_server) as client, client.lock("parents-async"):
             with monkeypatch.context() as child:
-                child.setattr(client._core, "pid", 0)  # as after a fork, which gRPC does not always survive here
+                child.setattr(client._core, "pid", 0)  # as after a fork
                 await client.close()
             assert (await client.get("parents-async")).holders
 
@@ -1155,6 +1135,8 @@ def test_call_without_token_is_not_retried(distlock_server: str, operation: str)
         asked = []
 
         async def lose(sent: Any) -> Any:
+            if sent.kind is pb.StatusRequest:
+                return await answer(sent)
             asked.append(await answer(sent))
             if len(asked) == 1:
                 raise TransientError("connection reset by peer")

@@ -255,17 +255,12 @@ def test_threads_can_share_a_lock_request(proxy: Proxy, client: distlock.Client)
         assert first.result().token < second.token
 
 
-def test_world_readable_token_file_is_explained(distlock_server: str, tmp_path: pathlib.Path) -> None:
+def test_world_readable_token_file_is_explained(tmp_path: pathlib.Path) -> None:
     token = tmp_path / "token"
     token.write_text("secret")
     token.chmod(0o644)
-    with distlock.Client(distlock_server) as client:
-        lock = client.lock("explained").acquire()
-        client._core.servers._token_file = str(token)
-        for call in (client.lock("unexplained").acquire, lock.release):
-            with pytest.raises(distlock.InvalidError, match="chmod 600"):
-                call()
-        client._core.servers._token_file = None
+    with pytest.raises(distlock.InvalidError, match="chmod 600"):
+        distlock.Client(token_file=str(token))
 
 
 @pytest.mark.parametrize("first_send_fails", (False, True))

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 import distlock
-from distlock import history, servers
+from distlock import calls, history
 from distlock.proto import v1_pb2 as pb
 from distlock.testing import serve
 
@@ -163,7 +163,7 @@ def test_in_memory_server_has_no_history(distlock_server: str) -> None:
 
 
 def test_older_server_needs_an_upgrade(client: distlock.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(servers._CALLS, pb.HistoryRequest, ("/distlock.v1.LockService/Missing", pb.HistoryResponse))
+    monkeypatch.setitem(calls.METHODS, pb.HistoryRequest, ("/distlock.v1.LockService/Missing", pb.HistoryResponse))
     with pytest.raises(distlock.LevelTooLowError, match="upgrade it"):
         client.history("a")
 

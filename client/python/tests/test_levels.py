@@ -4,6 +4,7 @@ import asyncio
 import collections
 import concurrent.futures
 import contextlib
+import math
 from typing import Any, Callable, Counter, Iterator, Optional
 
 import grpc
@@ -74,15 +75,7 @@ class Stub(grpc.GenericRpcHandler):
 
     def service(self, details: Any) -> Optional[Any]:
         method = details.method.rpartition("/")[2]
-        if method == "Watch":  # the health service's Watch
-            return grpc.unary_stream_rpc_method_handler(self.watch)
         return grpc.unary_unary_rpc_method_handler(lambda request, context: self.answer(method, request, context))
-
-    def watch(self, _: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
-        ended = concurrent.futures.Future()  # type: ignore[var-annotated]
-        if context.add_callback(lambda: ended.set_result(None)):
-            ended.result()
-        yield from ()
 
     def answer(self, method: str, request: bytes, context: grpc.ServicerContext) -> bytes:
         self.calls[method] += 1
@@ -168,8 +161,8 @@ def test_concurrent_calls_share_one_status_request() -> None:
 
     async def recall(endpoint: str) -> None:
         pool = servers.Servers([endpoint], None, None)
-        await asyncio.gather(*(pool.call_once(pb.RecallRequest(name="a")) for _ in range(5)))
-        pool.close()
+        await asyncio.gather(*(pool.call(lambda: pb.RecallRequest(name="a"), math.inf) for _ in range(5)))
+        pool.shut_down()
 
     with stub.serve() as endpoint:
         asyncio.run(recall(endpoint))
@@ -184,7 +177,6 @@ def test_level_is_fetched_again_after_reconnect() -> None:
             for _ in range(2):
                 client.recall("a", token=1)
             assert current.calls["Status"] == 1
-        client._core.servers._idle.exception()  # wait until the client has noticed that its server is gone
         with old.serve(endpoint):
             with pytest.raises(distlock.LevelTooLowError):
                 client.recall("a", token=1)

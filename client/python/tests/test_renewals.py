@@ -6,7 +6,6 @@ The client's background loop is the test's own, so every run is the same.
 import asyncio
 import functools
 import selectors
-import types
 from typing import Any, Awaitable, Callable, Dict, List, Optional, Tuple
 
 import pytest
@@ -139,7 +138,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(loop, "time", lambda: world.clock.time)
     monkeypatch.setattr(thread, "_loop", loop)
     monkeypatch.setattr(callbacks.Runner, "add", lambda runner, function: (add(runner, function), runner.flush(60)))  # in no virtual time
-    monkeypatch.setattr(clock, "time", types.SimpleNamespace(clock_gettime=lambda _: world.clock.time + world.clock.suspended))
+    monkeypatch.setattr(clock, "_lease_clock", lambda: world.clock.time + world.clock.suspended)
     monkeypatch.setattr(world.client._core.servers, "send", world.send)
     monkeypatch.setattr(world.client._core.servers, "_ensure_level", nothing)
     yield world

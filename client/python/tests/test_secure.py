@@ -100,7 +100,7 @@ def test_client_reconnects_while_tls_files_are_missing(members: Tuple[Path, Tupl
         file.chmod(0o600)
 
     async def disconnect(client: distlock.Client) -> None:
-        client._core.servers.close()
+        client._core.servers.endpoints.close()
 
     with distlock.Client(endpoint, tls=distlock.TLS(*map(str, files))) as client, client.lock("orders/gone") as lock:
         for file in files:

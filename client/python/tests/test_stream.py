@@ -118,7 +118,7 @@ def open_stream(client: distlock.Client) -> None:
 
 def test_only_some_clients_of_a_process_stream(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(servers, "MAX_STREAMING_CLIENTS", 1)
-    monkeypatch.setattr(servers.Servers, "_streaming", weakref.WeakSet())
+    monkeypatch.setattr(servers, "_streaming", weakref.WeakSet())
     with distlock.Client(proxy.endpoint) as first, distlock.Client(proxy.endpoint) as second:
         open_stream(first)
         second.lock("unary").acquire().release()

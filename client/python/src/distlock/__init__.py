@@ -3,6 +3,7 @@
 from .aio import AsyncClient, AsyncHeldLock, AsyncLease, AsyncLockRequest
 from .asyncsqlguard import AsyncPostgresGuard
 from .client import Client, HeldLock, Lease, LockRequest
+from .credentials import TLS
 from .errors import (
     ClosedError,
     DeadlockError,
@@ -32,7 +33,6 @@ from .leases import LateRenewal, NearlyOverdue
 from .models import Lock
 from .original import Distlock, DistlockAsync
 from .redisguard import RedisGuard
-from .servers import TLS
 from .sqlguard import PostgresColumn, PostgresGuard
 from .sqliteguard import SqliteColumn, SqliteGuard
 from .sqlstate import error_from

@@ -133,14 +133,9 @@ class Acquisition(Generic[HoldT]):
         core, wanted = self._core, self._wanted
         if wanted.replace:
             self._helpers.append(core.spawn(recall_holders(core, attempts, wanted.replace)).cancel)
-        if wanted.wait:
-            # A paused server counts the wait from when it read the request, and would report the holder too
-            # late. Send one more attempt shortly before the deadline.
-            last = asyncio.get_running_loop().call_later(attempts.deadline - now() - attempts.early * 3 / 4, attempts.retry)
-            self._helpers.append(last.cancel)
         if self._lease:
             self._lease.check()
-        core.servers.start_probe(attempts.ttl)
+        core.servers.note_ttl(attempts.ttl)
         if wanted.replace:
             await record_replaced(core, attempts.request, attempts.deadline)
         if not self._lease and wanted.wait != 0:

@@ -1,19 +1,21 @@
 """Sends an acquire request in numbered attempts, in the background thread."""
 
 import asyncio
-from typing import Any, Optional
+from typing import Any, List, Optional
 
 from . import validate
-from .calls import Call
+from .backoff import MIN_QUEUED, Backoff
+from .calls import FOREVER, Call
 from .clock import now
 from .core import Core
 from .errors import DeniedError, DistlockError, InvalidError, TransientError, UnauthenticatedError, is_definite, is_unsent
 from .holds import Wanted
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT
+from .servers import MAX_ATTEMPT
 
 DEFAULT_TTL = 30.0
+MAX_SEARCH = 2.0  # seconds by which the search for a leader may extend a wait
 
 
 class Attempts:
@@ -32,6 +34,9 @@ class Attempts:
         self.lease = lease
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
         self.early = min((wanted.wait or 0) / 10, 0.2)  # seconds by which the server times out first, so that it can report the holder
+        self._latest_deadline = self.deadline + MAX_SEARCH
+        self._is_searching = bool(wanted.wait)  # the wait has not begun, because no attempt has reached a leader
+        self._last: Optional[Call] = None  # the latest attempt
         self._attempt_timeout = MAX_ATTEMPT if wanted.wait == 0 else FOREVER
         self._first: Optional[Call] = None
         self._in_flight: Optional["asyncio.Task[Any]"] = None
@@ -111,9 +116,25 @@ class Attempts:
         if self._wait is None:
             self.request.wait_forever = True
         elif self._wait:
-            left = self.deadline - self.early - self.sent
+            self._discount_search()
+            left = min(self.deadline - self.sent, self._wait) - self.early
             self.request.wait.FromMicroseconds(max(int(left * 1e6), 1000))
         return self.request
+
+    def _on_send(self, call: Call) -> None:
+        self._last = call
+
+    def _discount_search(self) -> None:
+        """Moves the deadline, so that the wait begins when a leader may have received the request."""
+        call = self._last
+        if not self._is_searching or not self._wait or not call or not call.done:
+            return
+        if may_have_reached_leader(call):
+            self._is_searching = False
+            ends = max(call.sent, call.connection.established_at if call.connection else 0) + self._wait
+        else:
+            ends = now() + max(self._wait, MIN_QUEUED)  # a tiny wait must not cause a flood of attempts
+        self.deadline = min(ends, self._latest_deadline)
 
     def close(self) -> None:
         """Records that the request needs no further response."""
@@ -133,23 +154,29 @@ class Attempts:
     def begin(self) -> Optional[Call]:
         """Sends the first attempt, if that is possible without waiting. run continues from there."""
         try:
-            self._first = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent), self.lease.cluster if self.lease else None)
+            cluster = self.lease.cluster if self.lease else None
+            self._first = self._last = self._servers.send(self._next(), min(self._attempt_timeout, self.deadline - self.sent), cluster)
         except TransientError:
             self.request.attempt = 0  # nothing was sent, and a retry's grant would be doubtful
         return self._first
 
     async def run(self) -> pb.Hold:
         """Sends attempts until the server responds."""
-        known = False
+        known, backoff, cluster = False, Backoff(), self.lease.cluster if self.lease else None
         while not self._error:
             first, self._first = self._first, None
-            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=self.lease.cluster if self.lease else None)
+            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=cluster, backoff=backoff, on_send=self._on_send)
             in_flight = self._in_flight = asyncio.get_running_loop().create_task(call)
+            timers = self._start_timers()
             try:
                 await asyncio.wait({in_flight})
             except asyncio.CancelledError:
                 in_flight.cancel()
                 raise
+            finally:
+                for timer in timers:
+                    timer.cancel()
+            self._discount_search()
             if self._error or in_flight.cancelled():  # canceled by retry
                 known = True
                 continue
@@ -165,13 +192,25 @@ class Attempts:
                 known = False
         raise self._error
 
+    def _start_timers(self) -> List[asyncio.TimerHandle]:
+        """Prepares for the end of a limited wait.
+
+        A paused server counts the wait from when it read the request, and would report the holder too late, so one
+        more attempt follows shortly before the deadline. By then, a health check has shown whether the server is alive.
+        """
+        left = self.deadline - self.early * 3 / 4 - now()
+        if not self._wait or left <= 0:
+            return []
+        loop = asyncio.get_running_loop()
+        return [loop.call_later(left / 2, lambda: self._servers.probe_if_quiet_since(self.sent)), loop.call_later(left, self.retry)]
+
     async def keep_position(self) -> None:
         """Renews a queued request's lease, so that its queue position survives a lost connection."""
         misses = 0
         while True:
             last_sent = self.sent
             try:
-                response = await self._servers.call_once(pb.KeepAliveRequest(request_ids=[self.request.request_id]), max(self.ttl / 3, 0.02))
+                response = await self._servers.renew(pb.KeepAliveRequest(request_ids=[self.request.request_id]), max(self.ttl / 3, 0.02))
             except DistlockError:
                 pass
             else:
@@ -183,3 +222,13 @@ class Attempts:
                     self.retry()
                     misses = 0
             await asyncio.sleep(self.ttl / 3)
+
+
+def may_have_reached_leader(call: Call) -> bool:
+    """Reports whether a leader may have queued an attempt that has ended."""
+    error = call.error
+    if not isinstance(error, TransientError):
+        return True
+    is_unanswered = call.connection is not None and call.connection.heard < call.sent
+    has_no_leader = error.reason == "NOT_LEADER" and call.ended - call.sent < MIN_QUEUED
+    return not (error.unsent or is_unanswered or has_no_leader)

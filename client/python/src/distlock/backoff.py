@@ -1,5 +1,6 @@
 """The pauses between attempts, dials and renewals. They are random, so that clients do not retry together."""
 
+import math
 import random
 from typing import Optional
 
@@ -43,23 +44,24 @@ class Backoff:
 
 
 class DialLimit:
-    """Spaces out the dials of one endpoint that refuses connections, however many calls need it.
+    """Spaces out the dials of one endpoint, however many calls need it.
 
     Its pauses are half those of Backoff, so that it rarely delays a single call.
     """
 
-    def __init__(self) -> None:
-        self.error = ""  # why the last dial failed
-        self.next_dial = 0.0
-        self._since = 0.0  # the first refusal
+    def __init__(self, max_pause: float = MAX_DIAL_PAUSE) -> None:
+        self._max_pause = max_pause
+        self._next_dial = self._since = -math.inf  # _since is the first dial of an outage
 
-    def refused(self, error: str) -> None:
-        """Records a failed dial."""
+    def allow(self) -> bool:
+        """Reports whether a dial is due, and if so records it."""
         at = now()
-        if at > self.next_dial + MAX_RENEWAL_PAUSE:  # no call has been retrying, so this is a new outage
+        if at < self._next_dial:
+            return False
+        if at > self._next_dial + MAX_RENEWAL_PAUSE:  # no call has been retrying, so this is a new outage
             self._since = at
-        self.error = error
-        self.next_dial = at + jitter(min(max((at - self._since) / 3, 2 * MIN_DIAL_PAUSE), MAX_DIAL_PAUSE))
+        self._next_dial = at + jitter(min(max((at - self._since) / 3, 2 * MIN_DIAL_PAUSE), self._max_pause))
+        return True
 
 
 def renewal_pause(ttl: float, left: float, urgent: bool) -> float:

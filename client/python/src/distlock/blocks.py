@@ -1,6 +1,8 @@
 """Tracks the with blocks that several threads or tasks enter on the same object."""
 
 import asyncio
+import inspect
+import signal
 import threading
 from typing import Any, Dict, Generic, Tuple, TypeVar
 
@@ -48,3 +50,21 @@ def current_caller() -> object:
         return asyncio.current_task() or threading.get_ident()
     except RuntimeError:  # this thread has no running event loop
         return threading.get_ident()
+
+
+def in_signal_handler() -> bool:
+    """Reports whether the caller runs in a signal handler, which may have interrupted a with block.
+
+    A handler is either still installed, or has the interrupted frame among its arguments.
+    """
+    installed = [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
+    frame = inspect.currentframe()
+    while frame and frame.f_back:
+        names, rest, _, values = inspect.getargvalues(frame)
+        arguments = [values.get(name) for name in names]
+        if rest and isinstance(values.get(rest), tuple):
+            arguments += values[rest]
+        if frame.f_code in installed or any(argument is frame.f_back for argument in arguments):
+            return True
+        frame = frame.f_back
+    return False

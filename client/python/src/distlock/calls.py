@@ -2,17 +2,53 @@
 
 import asyncio
 import collections
-import contextlib
-from typing import Any, Callable, Deque, Optional, Tuple
-
-import grpc
+import math
+from typing import Any, Callable, Deque, Dict, List, Optional, Tuple
 
 from .clock import now
+from .connection import Connection, Headers, Rpc
 from .errors import CONNECTION_LOST, NO_RESPONSE, DistlockError, TransientError
+from .eventloop import PatientTimer
+from .proto import v1_pb2 as pb
 
 FOREVER = float("inf")
 FAST_PATH_TIMEOUT = 0.05  # seconds that a call may take before a task takes over
 MIN_FAST_PATH_LIMIT = 1.0  # seconds; a shorter timeout or TTL needs a task's timers from the start
+
+# The gRPC method and response type for each request type.
+METHODS: Dict[type, Tuple[str, Any]] = {
+    pb.AcquireRequest: ("/distlock.v1.LockService/Acquire", pb.AcquireResponse),
+    pb.ReleaseRequest: ("/distlock.v1.LockService/Release", pb.ReleaseResponse),
+    pb.AbandonRequest: ("/distlock.v1.LockService/Abandon", pb.AbandonResponse),
+    pb.GetRequest: ("/distlock.v1.LockService/Get", pb.GetResponse),
+    pb.ListRequest: ("/distlock.v1.LockService/List", pb.ListResponse),
+    pb.CheckTokenRequest: ("/distlock.v1.LockService/CheckToken", pb.CheckTokenResponse),
+    pb.ForceReleaseRequest: ("/distlock.v1.LockService/ForceRelease", pb.ForceReleaseResponse),
+    pb.SetMetadataRequest: ("/distlock.v1.LockService/SetMetadata", pb.SetMetadataResponse),
+    pb.RecallRequest: ("/distlock.v1.LockService/Recall", pb.RecallResponse),
+    pb.WatchRequest: ("/distlock.v1.LockService/Watch", pb.WatchResponse),
+    pb.HistoryRequest: ("/distlock.v1.LockService/History", pb.HistoryResponse),
+    pb.GrantRequest: ("/distlock.v1.LeaseService/Grant", pb.GrantResponse),
+    pb.KeepAliveRequest: ("/distlock.v1.LeaseService/KeepAlive", pb.KeepAliveResponse),
+    pb.StatusRequest: ("/distlock.v1.ClusterService/Status", pb.StatusResponse),
+    pb.RevokeRequest: ("/distlock.v1.LeaseService/Revoke", pb.RevokeResponse),
+}
+
+
+def is_cluster_specific(request: Any) -> bool:
+    """Reports whether a request acts on a lease ID or token, which is valid in only one cluster.
+
+    Random request IDs mean the same in every cluster, and checking a token changes nothing.
+    """
+    if isinstance(request, (pb.AcquireRequest, pb.AbandonRequest)):
+        return request.lease_id != 0
+    if isinstance(request, pb.KeepAliveRequest):
+        return len(request.lease_ids) > 0
+    if isinstance(request, pb.ForceReleaseRequest):
+        return request.token != 0
+    if isinstance(request, pb.RecallRequest):
+        return request.token != 0 or request.to_lease_id != 0
+    return not isinstance(request, (pb.GrantRequest, pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.HistoryRequest, pb.StatusRequest))
 
 
 class Cluster:
@@ -24,32 +60,53 @@ class Cluster:
 
     def __init__(self, id: str = "") -> None:
         self.id = id  # "" until a response reports it
-        self.has_no_id = False  # a response had no ID: the server is older, or in-memory
 
 
 class Call:
     """An attempt that is in flight or done, and its connection."""
 
     done = False
+    ended = 0.0  # when it failed
     response: Any = None
     error: Optional[DistlockError] = None
     abort: Optional[Callable[["Call"], object]] = None  # tells the transport that the call has ended early
     id = 0  # on its stream
+    rpc: Optional[Rpc] = None  # if it is unary
     next_step: Optional[Callable[[], object]] = None  # set while it is on the fast path
     _event: Optional[asyncio.Event] = None
 
-    def __init__(self, kind: type, channel: Optional[grpc.Channel], cluster: Cluster, timeout: float) -> None:
+    def __init__(self, kind: type, connection: Optional[Connection], cluster: Cluster, timeout: float) -> None:
         self.kind = kind  # the type of its request
-        self.channel = channel
+        self.connection = connection
         self.cluster = cluster
         self.timeout = timeout
         self.sent = now()
+
+    def send_unary(self, request: Any, headers: Headers, on_response: Callable[["Call", Any], object] = lambda call, response: call.finish(response)) -> None:
+        """Sends the call on an HTTP/2 stream of its own. on_response must finish it."""
+        connection, (path, response_type) = self.connection, METHODS[self.kind]
+        assert connection is not None
+        responses: List[Any] = []
+
+        def end(error: Optional[DistlockError]) -> None:
+            if error or not responses:
+                self.finish(None, error or TransientError(CONNECTION_LOST))
+            else:
+                on_response(self, responses[0])
+
+        if self.timeout < FOREVER:  # whole seconds compress better, and wait enforces the exact time
+            headers = (*headers, ("grpc-timeout", f"{math.ceil(self.timeout)}S"))
+        rpc = self.rpc = Rpc(path, headers, lambda data: responses.append(response_type.FromString(data)), end)
+        self.abort = lambda _: connection.cancel(rpc)
+        connection.start(rpc, request.SerializeToString())
 
     def finish(self, response: Any, error: Optional[DistlockError] = None) -> None:
         """Records the outcome, unless there is one."""
         if self.done:
             return
-        self.done, self.response, self.error, self.abort = True, response, error, None
+        self.done, self.response, self.error, self.abort, self.rpc = True, response, error, None, None
+        if error:
+            self.ended = now()
         self.leave_fast_path()
         if self._event:
             self._event.set()
@@ -59,7 +116,7 @@ class Call:
         if self.done:
             return
         abort = self.abort
-        self.finish(None, TransientError(why))
+        self.finish(None, TransientError(why, unsent=self.rpc is not None and not self.rpc.id))
         if abort:
             abort(self)
 
@@ -74,7 +131,7 @@ class Call:
         if self.done:
             return
         self._event = asyncio.Event()
-        timer = asyncio.get_running_loop().call_later(self.sent + self.timeout - now(), self.cancel, NO_RESPONSE) if self.timeout < FOREVER else None
+        timer = PatientTimer(self.sent + self.timeout - now(), lambda: self.cancel(NO_RESPONSE)) if self.timeout < FOREVER else None
         try:
             await self._event.wait()
         finally:
@@ -89,11 +146,6 @@ class FastPath:
     def __init__(self) -> None:
         self._calls: Deque[Tuple[float, Call]] = collections.deque()  # by the loop's time at which they leave
         self._timer: Optional[asyncio.TimerHandle] = None
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether any call is on the fast path."""
-        return any(call.next_step for _, call in self._calls)
 
     def add(self, call: Call, next_step: Callable[[], object]) -> None:
         """Calls next_step once: when the call is done, or when a task must take over."""
@@ -114,14 +166,3 @@ class FastPath:
         while self._calls and self._calls[0][0] <= event_loop.time():
             self._calls.popleft()[1].leave_fast_path()
         self._timer = event_loop.call_later(max(self._calls[0][0] - event_loop.time(), 0.001), self._expire) if self._calls else None
-
-
-def when_done(future: Any, callback: Callable[[], object]) -> None:
-    """Calls a function in the current event loop when a gRPC future is done. gRPC reports that from one of its own threads."""
-    event_loop = asyncio.get_running_loop()
-
-    def notify(_: Any) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            event_loop.call_soon_threadsafe(callback)
-
-    future.add_done_callback(notify)

@@ -4,12 +4,12 @@ import asyncio
 from typing import Any, Optional, Set
 
 from .backoff import Backoff
-from .calls import Call
+from .calls import Call, Cluster
 from .clock import now
 from .errors import DistlockError, LeaseGoneError, NotHeldError, UnavailableError, is_definite
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
-from .servers import MAX_ATTEMPT, Cluster, Servers
+from .servers import MAX_ATTEMPT, Servers
 from .thread import spawn
 
 HANDOVER_GRACE = 2.0  # seconds that a handover waits for a disconnected waiter
@@ -85,11 +85,15 @@ class Cleanup:
         self._releases.add(task)
         task.add_done_callback(self._releases.discard)
 
-    async def drain(self, timeout: float) -> None:
-        """Waits up to timeout seconds for the pending requests, and then stops retrying."""
+    async def wait(self, timeout: float) -> None:
+        """Waits up to timeout seconds for the pending requests."""
         deadline = now() + timeout
         while (self._retries or self._releases) and now() < deadline:  # more may start meanwhile
             await asyncio.wait(self._retries | self._releases, timeout=deadline - now())
+
+    async def drain(self, timeout: float) -> None:
+        """Waits for the pending requests, and then stops retrying."""
+        await self.wait(timeout)
         self._drained = True
         for task in self._retries:
             task.cancel()

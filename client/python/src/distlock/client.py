@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
 from .acquisition import Acquisition
-from .blocks import Blocks, current_caller
+from .blocks import Blocks, current_caller, in_signal_handler
 from .core import Core
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
@@ -286,9 +286,10 @@ class Client(BaseClient[LockRequest]):
 
         If another thread or task is in a with block or leads an election, its lock's check raises
         ReleasedError, and close waits for it. If it takes longer, its lock is renewed until it ends.
+        In a signal handler, the interrupted block also keeps its lock, and close does not wait for it.
         """
         if self._core.pid == os.getpid() and not sys.is_finalizing():  # during finalization it is already closed
-            run(self._core.close(current_caller()))
+            run(self._core.close(current_caller(), in_signal_handler()))
 
     def __enter__(self) -> "Client":
         return self

@@ -1,16 +1,21 @@
-"""The clock that measures leases."""
+"""The clocks. They are bound at import and wrapped, so that tools such as freezegun cannot replace them."""
 
+import functools
 import sys
 import time
+from typing import Callable
+
+monotonic: Callable[[], float]  # for timers
+_lease_clock: Callable[[], float]
 
 if sys.platform == "win32":
-    now = time.monotonic
+    monotonic = _lease_clock = functools.partial(time.monotonic)
 else:
+    monotonic = _lease_clock = functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)  # on macOS it includes sleep
     if sys.platform == "linux":
-        _CLOCK = time.CLOCK_BOOTTIME
-    else:
-        _CLOCK = time.CLOCK_MONOTONIC  # on macOS it includes sleep, unlike time.monotonic()
+        _lease_clock = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 
-    def now() -> float:
-        """Returns monotonic seconds, including any time during which the machine was suspended."""
-        return time.clock_gettime(_CLOCK)
+
+def now() -> float:
+    """Returns monotonic seconds, including any time during which the machine was suspended."""
+    return _lease_clock()

@@ -1,6 +1,7 @@
 """The state of a client, which the threaded and asyncio APIs share. Each job has a module:
 
-    client, aio -> acquisition, release, metadata, watch, history -> Core -> renewer -> cleanup -> servers -> stream
+    client, aio -> acquisition, release, metadata, watch, history -> Core -> renewer -> cleanup -> servers
+    servers -> stream, calls, liveness -> endpoints -> connection, hosts, credentials
 
 All of it runs in the background thread (see thread.py), as coroutines that never wait for each
 other's locks. Other threads only look at leases and holds (see leases.py).
@@ -17,16 +18,18 @@ from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Coroutine, Dict,
 
 from . import validate
 from .callbacks import flush_callbacks
+from .calls import Cluster
 from .cleanup import Cleanup
 from .clock import now
+from .credentials import TLS
 from .errors import ClosedError, LostError, ReleasedError
 from .holds import Hold as Hold, Replace as Replace  # released programs and pickles use this path
 from .leases import HoldState, LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue, Recall as Recall
 from .proto import v1_pb2 as pb
 from .renewer import Renewer
 from .requestids import RequestIDs
-from .servers import TLS, Cluster, Servers
-from .thread import loop, prepare_grpc, spawn, started
+from .servers import Servers
+from .thread import check_greenlets, loop, spawn, started
 
 CLOSE_TIMEOUT = 2.0  # seconds that close waits for running work and for a server
 MAX_ABANDON = 4096  # request IDs per message
@@ -37,11 +40,7 @@ _open_clients: "weakref.WeakSet[Core]" = weakref.WeakSet()
 
 @atexit.register
 def _close_all() -> None:
-    """Releases everything that the program holds when it exits.
-
-    The wait has a timeout because Python 3.12.0 and 3.12.1 cannot start threads at this point, and
-    gRPC may wait forever for one of its own.
-    """
+    """Releases everything that the program holds when it exits."""
 
     async def close() -> None:
         await asyncio.gather(*(core.close() for core in list(_open_clients)))  # includes clients whose close was interrupted
@@ -64,7 +63,7 @@ class Core:
         on_warning: Optional[Callable[[LateRenewal], None]],
         unary: bool = False,
     ) -> None:
-        prepare_grpc()
+        check_greenlets()
         self.servers = Servers(endpoints, tls, token_file, unary)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
         self.timeout = validate.seconds("timeout", timeout, positive=True)
@@ -189,12 +188,12 @@ class Core:
 
     # Closing.
 
-    async def close(self, caller: object = None) -> None:
+    async def close(self, caller: object = None, is_interrupted: bool = False) -> None:
         """Releases all locks and cancels all waits within two seconds, even if the caller is
         interrupted. In a forked child it does nothing, because the locks are the parent's.
 
         A lock under which another thread or task than caller works is renewed until end_work. There
-        is no caller at exit, which ends all work.
+        is no caller at exit, which ends all work. is_interrupted means that the caller's own work will continue too.
         """
         if self.pid != os.getpid():
             return
@@ -202,8 +201,14 @@ class Core:
             self._idle = asyncio.Event()
             self._release_all()
             self._closing = asyncio.get_running_loop().create_task(self._close(self._idle))
-        for hold in [hold for holds in self._busy.values() for hold in holds if caller in (None, hold.worker)]:
-            self.end_work(hold)
+        busy = [hold for holds in self._busy.values() for hold in holds]
+        own = [hold for hold in busy if caller in (None, hold.worker)]
+        if not is_interrupted:
+            for hold in own:
+                self.end_work(hold)
+        elif own and len(own) == len(busy):  # that work cannot end before this call returns
+            await self.cleanup.wait(CLOSE_TIMEOUT)
+            return
         await asyncio.wait({self._closing}, timeout=CLOSE_TIMEOUT if self._busy else None)
 
     def end_work(self, hold: HoldState) -> None:
@@ -233,7 +238,7 @@ class Core:
         for lease in list(self.renewer.leases):
             self._keep_if_busy(lease)
         if self._busy:
-            self.servers.close()  # ends the watches, which the work may be waiting for
+            self.servers.endpoints.current.close()  # ends the watches, which the work may be waiting for
         self._release_leases([lease for lease in self.renewer.leases if lease not in self._busy])
 
     def _keep_if_busy(self, lease: LeaseState) -> None:

@@ -6,8 +6,9 @@ import re
 from typing import Any, Dict, List
 
 from . import validate
+from .credentials import TLS
 from .errors import InvalidError
-from .servers import DEFAULT_ENDPOINT, TLS
+from .servers import DEFAULT_ENDPOINT
 
 _TRUE = ("1", "t", "T", "true", "True", "TRUE")
 _FALSE = ("", "0", "f", "F", "false", "False", "FALSE")

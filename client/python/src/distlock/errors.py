@@ -1,10 +1,11 @@
 """The client's exceptions. All of them derive from DistlockError."""
 
 import copyreg
+import enum
+import os
 import re
-from typing import Any, Dict, Optional, Tuple, Type
-
-import grpc
+import ssl
+from typing import Any, Dict, Mapping, Optional, Tuple, Type
 
 from .proto import details_pb2, stream_pb2, v1_pb2 as pb
 
@@ -133,8 +134,9 @@ class LostError(DistlockError):
 class TransientError(DistlockError):
     """An attempt failed, but a retry may succeed. Callers never see this error."""
 
-    def __init__(self, message: str, reason: str = "", leader: str = "", cluster: str = "", permanent: bool = False) -> None:
+    def __init__(self, message: str, reason: str = "", leader: str = "", cluster: str = "", permanent: bool = False, unsent: bool = False) -> None:
         super().__init__(message, reason)
+        self.unsent = unsent  # no server has received the request
         self.permanent = permanent  # a retry at the same endpoint would also fail
         self.leader = leader
         self.cluster = cluster  # the server's cluster ID, if the request was for a different cluster
@@ -171,59 +173,91 @@ _BY_REASON: Dict[str, Type[DistlockError]] = {
     "NO_HISTORY": NoHistoryError,
 }
 
-_BY_CODE: Dict[grpc.StatusCode, Type[DistlockError]] = {
-    grpc.StatusCode.INVALID_ARGUMENT: InvalidError,
-    grpc.StatusCode.RESOURCE_EXHAUSTED: ExhaustedError,
-    grpc.StatusCode.PERMISSION_DENIED: DeniedError,
-    grpc.StatusCode.UNAUTHENTICATED: UnauthenticatedError,
-    grpc.StatusCode.OUT_OF_RANGE: OutOfRangeError,
+
+class Code(enum.IntEnum):
+    """The gRPC status codes of failed calls."""
+
+    CANCELLED = 1
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    DEADLINE_EXCEEDED = 4
+    NOT_FOUND = 5
+    ALREADY_EXISTS = 6
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    ABORTED = 10
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+    DATA_LOSS = 15
+    UNAUTHENTICATED = 16
+
+
+_BY_CODE: Dict[Code, Type[DistlockError]] = {
+    Code.INVALID_ARGUMENT: InvalidError,
+    Code.RESOURCE_EXHAUSTED: ExhaustedError,
+    Code.PERMISSION_DENIED: DeniedError,
+    Code.UNAUTHENTICATED: UnauthenticatedError,
+    Code.OUT_OF_RANGE: OutOfRangeError,
 }
 
-_CODES = {code.value[0]: code for code in grpc.StatusCode if code is not grpc.StatusCode.OK}
+_CODES = {int(code): code for code in Code}
 
 NO_RESPONSE = "no response"  # within the timeout of one attempt
 CONNECTION_LOST = "the connection was lost"
 
 # Without a reason, these codes mean that a proxy or a lost connection ended the call.
-_TRANSIENT = (grpc.StatusCode.CANCELLED, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
+_TRANSIENT = (Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN)
+
+_WRONG_HOST = (62, 64)  # OpenSSL's verification codes for another host name or IP address
 
 
-_CONNECT_FAILED = "failed to connect"  # prefix of gRPC's message when it has not sent the request
+def failed_dial(error: Exception) -> TransientError:
+    """Converts an error from before the server's first response.
 
-# The messages of gRPC 1.51 to 1.86 for mismatched TLS settings. Retries cannot succeed until the
-# client's arguments or files change. The Go client recognizes the same cases.
-_MISMATCHES = (
-    (r"certificate.verify.failed(?:: ([a-z ]{3,}))?", "TLS: cannot verify the server's certificate ({}); check the ca argument of distlock.TLS"),
-    (r"not in peer certificate|hostname verification", "TLS: the server's certificate is not valid for this host name"),
-    (r"wrong.version.number", "the server does not use TLS; omit the tls argument"),
-    (r"failed parsing http/2(?!.*http1)", "the server requires TLS; pass its CA certificate with tls=distlock.TLS(ca)"),
-    (  # with TLS 1.3 the rejection arrives after the handshake
-        r"unwrap failed|endpoint read failed|alert.[a-z_ ]*(?:certificate|unknown.ca)",
-        "TLS: the server rejected the client certificate; use an unexpired client certificate signed by the server's --tls-client-ca",
-    ),
-)
+    Mismatched TLS settings are permanent, because retries cannot succeed until the client's
+    arguments or files change. The Go client recognizes the same cases.
+    """
+    reason = str(getattr(error, "reason", "")) if isinstance(error, ssl.SSLError) else ""
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _WRONG_HOST:
+        mismatch = "TLS: the server's certificate is not valid for this host name"
+    elif isinstance(error, ssl.SSLCertVerificationError):
+        mismatch = f"TLS: cannot verify the server's certificate ({error.verify_message}); check the ca argument of distlock.TLS"
+    elif reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+        mismatch = "the server does not use TLS; omit the tls argument"
+    elif re.search("ALERT_.*(CERTIFICATE|UNKNOWN_CA)", reason):
+        mismatch = "TLS: the server rejected the client certificate; use an unexpired client certificate signed by the server's --tls-client-ca"
+    else:
+        number = None if isinstance(error, ssl.SSLError) else getattr(error, "errno", None)
+        return TransientError(f"failed to connect: {os.strerror(number) if number else str(error) or 'the server closed the connection'}")
+    return TransientError(mismatch, permanent=True)
 
 
-def from_rpc_error(error: grpc.RpcError) -> DistlockError:
-    """Converts a gRPC error to a DistlockError."""
-    return _convert(error.code(), error.details() or "", *_details(error.trailing_metadata()))
+def from_status(code: int, message: str, details: bytes = b"") -> DistlockError:
+    """Converts the status of a failed call. details is an encoded google.rpc.Status."""
+    info, problem = details_pb2.ErrorInfo(), pb.Problem()
+    for detail in details_pb2.Status.FromString(details).details:
+        if detail.type_url.endswith("/google.rpc.ErrorInfo"):
+            info.ParseFromString(detail.value)
+        elif detail.type_url.endswith("/distlock.v1.Problem"):
+            problem.ParseFromString(detail.value)
+    return _convert(code, message, info, problem)
 
 
 def from_failure(failure: stream_pb2.Failure) -> DistlockError:
     """Converts the failure of an operation on a stream to the error of the same unary call."""
     info, problem = details_pb2.ErrorInfo(reason=failure.reason, metadata=dict(failure.metadata)), pb.Problem()
     problem.CopyFrom(failure.problem)  # a reference would keep the whole batch in memory
-    return _convert(_CODES.get(failure.code, grpc.StatusCode.UNKNOWN), failure.message, info, problem)
+    return _convert(failure.code, failure.message, info, problem)
 
 
-def _convert(code: grpc.StatusCode, message: str, info: details_pb2.ErrorInfo, problem: pb.Problem) -> DistlockError:
-    if code is grpc.StatusCode.DEADLINE_EXCEEDED:  # from either side
+def _convert(number: int, message: str, info: details_pb2.ErrorInfo, problem: pb.Problem) -> DistlockError:
+    code = _CODES.get(number, Code.UNKNOWN)
+    if code is Code.DEADLINE_EXCEEDED:
         return TransientError(NO_RESPONSE)
-    for pattern, meaning in _MISMATCHES if message.startswith(_CONNECT_FAILED) else ():
-        found = re.search(pattern, message, re.I)
-        if found:
-            return TransientError(meaning.format(found[found.lastindex or 0]), permanent=True)
-    if code is grpc.StatusCode.UNAVAILABLE or info.reason in ("SUPERSEDED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER") or not info.reason and code in _TRANSIENT:
+    if code is Code.UNAVAILABLE or info.reason in ("SUPERSEDED", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER") or not info.reason and code in _TRANSIENT:
         return TransientError(message, info.reason, info.metadata["leader"], info.metadata["cluster"])
     kind = _BY_REASON.get(info.reason) or _BY_CODE.get(code) or DistlockError
     if info.reason == "WAIT_TIMEOUT" and problem.obstacles:
@@ -269,33 +303,16 @@ _NOT_EXECUTED = ("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "
 
 def may_have_executed(error: DistlockError) -> bool:
     """Reports whether a server may have executed the request."""
-    return error.reason not in _NOT_EXECUTED and not is_failed_dial(error) and not getattr(error, "permanent", False)
+    was_stopped = isinstance(error, TransientError) and (error.unsent or error.permanent)
+    return error.reason not in _NOT_EXECUTED and not was_stopped
 
 
-def is_failed_dial(error: DistlockError) -> bool:
-    """Reports whether an attempt failed because no connection could be opened."""
-    return str(error).startswith(_CONNECT_FAILED)
-
-
-def _details(trailers: Any) -> Tuple[details_pb2.ErrorInfo, pb.Problem]:
-    info, problem = details_pb2.ErrorInfo(), pb.Problem()
-    for key, value in trailers or ():
-        if key != "grpc-status-details-bin":
-            continue
-        for detail in details_pb2.Status.FromString(value).details:
-            if detail.type_url.endswith("/google.rpc.ErrorInfo"):
-                info.ParseFromString(detail.value)
-            elif detail.type_url.endswith("/distlock.v1.Problem"):
-                problem.ParseFromString(detail.value)
-    return info, problem
-
-
-def describe_failures(reasons: Dict[str, DistlockError]) -> str:
+def describe_failures(reasons: Mapping[Any, DistlockError]) -> str:
     """Lists each endpoint and why it failed."""
     return "; ".join(f"{endpoint}: {reason}" for endpoint, reason in reasons.items())
 
 
-def unavailable(reasons: Dict[str, DistlockError], permanent: bool, unsent: bool) -> UnavailableError:
+def unavailable(reasons: Mapping[Any, DistlockError], permanent: bool, unsent: bool) -> UnavailableError:
     """Returns an error that lists each endpoint and why it failed."""
     error = UnavailableError(f"no {'connection is possible' if permanent else 'server responded in time'}: {describe_failures(reasons)}", "UNAVAILABLE")
     error._unsent = unsent

@@ -10,10 +10,10 @@ import heapq
 import os
 from typing import Any, Callable, Dict, Iterator, List, Mapping, NamedTuple, Optional, Protocol, Set, Tuple
 
+from .calls import FOREVER, Cluster
 from .clock import now
 from .errors import ClosedError, DistlockError, LostError, cause_name
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, Cluster
 from .thread import loop
 
 
@@ -71,6 +71,7 @@ class LeaseState:
         self.sent = sent  # when the last applied renewal was sent
         self.last_attempt = sent  # when the last renewal was sent
         self.retry_at: Optional[float] = 0  # the earliest time for the next one; None while the last is pending
+        self.held_until = 0.0  # a pending one is not repeated before this time
         self.error: Optional[DistlockError] = None  # from the last renewal
         self.deadline = FOREVER if doubtful else local_deadline(sent, ttl)
         self.warn_at = FOREVER if doubtful else sent + ttl / 2

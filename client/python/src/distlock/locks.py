@@ -5,11 +5,11 @@ from typing import Any, Callable, Dict, Generic, Optional, Type, TypeVar
 
 from . import environment, validate
 from .core import Core
+from .credentials import TLS
 from .holds import Hold, Replace, Wanted
 from .leases import LateRenewal, LeaseState
 from .metadata import VALUE
 from .proto import v1_pb2 as pb
-from .servers import TLS
 
 RequestT = TypeVar("RequestT")
 ClientT = TypeVar("ClientT", bound="BaseClient[Any]")

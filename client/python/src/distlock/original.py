@@ -3,24 +3,73 @@
 New programs should use distlock.Client: this API never renews a lock, and a lock must be created
 before it is acquired. See docs/migrating.md. Lock is in models.py, and the errors are in
 exceptions.py.
+
+These classes raise grpcio's errors, so they use grpcio. They load it at their first call.
 """
 
 import asyncio
 import contextlib
 import os
+import sys
 import time
+import weakref
 from typing import Any, Dict, List, Optional
-
-import grpc
 
 from . import validate
 from .clock import now
+from .errors import DistlockError
 from .exceptions import AlreadyExistsError, NotFoundError, UnreleasableError
 from .models import Lock, bound_lock, run_blocking
-from .servers import OPTIONS, wait_done
 from .stubs import distlock_pb2 as pb
-from .stubs.distlock_pb2_grpc import DistlockStub
-from .thread import connect
+
+_OPTIONS = [
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.min_reconnect_backoff_ms", 2000),  # gRPC uses this as the connect timeout
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    ("grpc.keepalive_time_ms", 10000),
+    ("grpc.keepalive_timeout_ms", 5000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.enable_http_proxy", 0),  # an HTTP proxy would see plaintext
+    ("grpc.use_local_subchannel_pool", 1),  # each new channel must open a new connection
+]
+
+_ERRORS = {"ALREADY_EXISTS": AlreadyExistsError, "NOT_FOUND": NotFoundError, "ABORTED": UnreleasableError}
+
+_channels: "weakref.WeakSet[Any]" = weakref.WeakSet()
+_inherited = False  # whether the parent had a channel when it forked this process
+
+
+def _forked() -> None:
+    global _inherited
+    _inherited = _inherited or bool(_channels)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forked)
+
+
+def _connect(endpoint: str) -> Any:
+    """Loads grpcio and returns a stub. Raises DistlockError if every call would hang."""
+    import grpc.experimental.gevent
+    from grpc._cython import cygrpc  # type: ignore[attr-defined]
+
+    from .stubs.distlock_pb2_grpc import DistlockStub
+
+    if _inherited and not cygrpc.is_fork_support_enabled():
+        raise DistlockError(
+            "gRPC cannot be used in a process that was forked while its parent had a connection; start processes "
+            "with multiprocessing's spawn or forkserver method, or set GRPC_ENABLE_FORK_SUPPORT=1 for the parent"
+        )
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if eventlet and eventlet.is_monkey_patched("thread"):
+        raise DistlockError("gRPC does not work with eventlet's threads; use gevent, or call eventlet.monkey_patch(thread=False)")
+    if gevent and gevent.is_module_patched("threading") and not cygrpc.g_gevent_activated:
+        grpc.experimental.gevent.init_gevent()
+    channel = grpc.insecure_channel(endpoint, _OPTIONS)
+    _channels.add(channel)
+    stub: Any = DistlockStub(channel)
+    stub.channel = channel  # the stub itself keeps no reference to the channel
+    return stub
 
 
 class DistlockAsync:
@@ -37,15 +86,12 @@ class DistlockAsync:
     def _start_call(self, method: str, request: Any) -> Any:
         stub: Any = self._stubs.get(os.getpid())
         if stub is None:
-            channel = connect(self._endpoint, OPTIONS)
-            stub = DistlockStub(channel)
-            stub.channel = channel  # the stub itself keeps no reference to the channel
-            stub = self._stubs.setdefault(os.getpid(), stub)
+            stub = self._stubs.setdefault(os.getpid(), _connect(self._endpoint))
         return getattr(stub, method).future(request)
 
     def _release_late_grant(self, call: Any) -> None:
         """Releases a lock that was granted after the caller stopped waiting."""
-        if call.code() is grpc.StatusCode.OK and call.result().acquired:
+        if call.code().name == "OK" and call.result().acquired:
             self._start_call("ReleaseLock", call.result()).add_done_callback(lambda _: None)  # gRPC cancels unreferenced calls
 
     async def _call(self, method: str, request: Any, timeout: Optional[float] = None) -> Any:
@@ -58,18 +104,20 @@ class DistlockAsync:
                 call.add_done_callback(self._release_late_grant)
         if not responded:
             raise TimeoutError(f"the server did not respond to {method} in time")
-        kinds = {
-            grpc.StatusCode.ALREADY_EXISTS: AlreadyExistsError,
-            grpc.StatusCode.NOT_FOUND: NotFoundError,
-            grpc.StatusCode.ABORTED: UnreleasableError,
-        }
-        if call.code() in kinds:
-            raise kinds[call.code()](call.details())
+        if call.code().name in _ERRORS:
+            raise _ERRORS[call.code().name](call.details())
         return call.result()
 
     async def _wait(self, call: Any, timeout: Optional[float]) -> None:
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+
+        def notify(_: object) -> None:  # gRPC calls it from one of its own threads
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(done.set)
+
+        call.add_done_callback(notify)
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(wait_done(call), timeout)
+            await asyncio.wait_for(done.wait(), timeout)
 
     async def _sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -123,6 +171,8 @@ class _Blocking(DistlockAsync):
     """Blocks the thread instead of suspending, so that each coroutine finishes in one step."""
 
     async def _wait(self, call: Any, timeout: Optional[float]) -> None:
+        import grpc
+
         with contextlib.suppress(grpc.FutureTimeoutError):
             call.exception(timeout)
 

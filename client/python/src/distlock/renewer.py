@@ -16,12 +16,14 @@ from typing import Any, Callable, Coroutine, Dict, Optional, Set
 
 from .backoff import renewal_pause
 from .callbacks import notify
+from .calls import FOREVER
 from .cleanup import Cleanup
 from .clock import now
 from .errors import DistlockError, LostError, TransientError, UnavailableError, cause_name
+from .eventloop import lag
 from .leases import HoldState, LateRenewal, LeaseState, NearlyOverdue, is_unreachable, local_deadline, lost, seconds
 from .proto import v1_pb2 as pb
-from .servers import FOREVER, MAX_ATTEMPT, Servers
+from .servers import MAX_ATTEMPT, Servers
 from .thread import spawn
 
 MAX_RENEW_INTERVAL = 30.0  # seconds, for any TTL, because only a renewal is certain to report a recall or a loss
@@ -51,7 +53,7 @@ class Renewer:
         """Renews a lease until it ends, and reports its loss by the deadline."""
         self.leases.add(lease)
         self._by_id[lease.id] = lease
-        self._servers.start_probe(lease.ttl)
+        self._servers.note_ttl(lease.ttl)
         due = lease.sent + min(lease.ttl / 3, MAX_RENEW_INTERVAL)
         if due - now() > MAX_SLEEP:  # most leases end before they need a timer of their own
             self._new_timer = self._new_timer or asyncio.get_running_loop().call_later(MAX_SLEEP, self._tick_new)
@@ -166,7 +168,11 @@ class Renewer:
             names = [name for hold in list(lease.holds.values()) if not hold.hidden for name in hold.names]
             notify(self._on_warning, LateRenewal(names, lease.deadline - at, lease.error))
         if at >= renewal_due(lease) and not lease.ended:
-            self.renew(lease)
+            is_pending = lease.retry_at is None and lease.renewals > lease.acknowledged
+            if is_pending and self._servers.is_quiet_since(lease.last_attempt):  # a repeat would only queue behind it
+                lease.held_until = at + lease.ttl / 48
+            else:
+                self.renew(lease)
         self._wake_at(lease, min(renewal_due(lease), lease.warn_at, lease.deadline, lease.next_alarm()))
 
     def review(self, hold: HoldState) -> None:
@@ -199,7 +205,7 @@ class Renewer:
     async def _send(self, lease: LeaseState, number: int, sent: float) -> None:
         servers, pause = self._servers, 0.0
         try:
-            response = await servers.call_once(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
+            response = await servers.renew(pb.KeepAliveRequest(lease_ids=[lease.id], recalls=True), min(MAX_ATTEMPT, lease.ttl), lease.cluster)
         except DistlockError as e:
             urgent = bool(lease.waiters) or lease.lagging
             lease.error, pause = e, renewal_pause(lease.ttl, lease.deadline - now(), urgent)
@@ -341,12 +347,14 @@ def renewal_due(lease: LeaseState) -> float:
     """Returns when to send the next renewal.
 
     A pending attempt delays the next one only briefly, and still counts if it succeeds later. Two
-    attempts in a row can be lost and the third is still sent at half of the TTL.
+    attempts in a row can be lost and the third is still sent at half of the TTL. A thread that
+    gets few turns renews earlier, because each step of a renewal may wait as long again.
     """
     interval = min(lease.ttl / (12 if lease.lagging else 3), MAX_RENEW_INTERVAL)
+    interval = max(interval - 3 * lag(), interval / 4)
     needed = 0 if lease.stale or lease.awaited >= lease.acknowledged else lease.sent + interval
     patience = min(lease.ttl / 12, MAX_SHARING_DELAY if lease.stale or lease.awaited == lease.renewals else FOREVER)
-    return max(needed, lease.last_attempt + patience if lease.retry_at is None else lease.retry_at)
+    return max(needed, max(lease.last_attempt + patience, lease.held_until) if lease.retry_at is None else lease.retry_at)
 
 
 def hasten_retry(lease: LeaseState) -> None:

@@ -5,19 +5,15 @@ a full server, and a proxy that rejects or buffers streams all need no handling 
 
     unary calls -> one succeeds -> probe -> operations on the stream -> it ends or is retired -> unary calls
 
-Only the background thread uses these classes, except where a method says otherwise.
+Only the background thread uses these classes.
 """
 
 import asyncio
-import contextlib
-import queue
-import threading
-from typing import Any, Callable, Dict, Iterator, Optional, Protocol, Tuple
-
-import grpc
+from typing import Any, Callable, Dict, Optional, Protocol
 
 from .calls import FOREVER, Call, Cluster
-from .errors import CONNECTION_LOST, DistlockError, TransientError, from_failure, from_rpc_error
+from .connection import Connection, Headers, Rpc
+from .errors import CONNECTION_LOST, DistlockError, TransientError, from_failure
 from .proto import stream_pb2, v1_pb2 as pb
 
 MAX_OPERATION = 128 << 10  # bytes; the server would close the whole stream for one that is too large
@@ -39,8 +35,6 @@ FIELDS: Dict[type, str] = {
     pb.SetMetadataRequest: "set_metadata",
 }
 
-Headers = Optional[Tuple[Tuple[str, str], ...]]
-
 
 class Listener(Protocol):
     """The part of Renewer that receives the events of streams."""
@@ -55,10 +49,10 @@ class Listener(Protocol):
 
 
 class Stream:
-    """One Multiplex call. It has a thread that receives, and gRPC adds one that sends. Both end with the call."""
+    """One Multiplex call."""
 
-    def __init__(self, channel: grpc.Channel, cluster: Cluster, headers: Headers, on_message: Callable[["Stream", Any], None]) -> None:
-        self.channel = channel
+    def __init__(self, connection: Connection, cluster: Cluster, headers: Headers, on_message: Callable[["Stream", Any], None]) -> None:
+        self.connection = connection
         self.cluster = cluster
         self.headers = headers
         self.cluster_id = ""  # as the server has reported it
@@ -68,14 +62,10 @@ class Stream:
         self._pending: Dict[int, Call] = {}
         self._last_id = 0
         self.silent_since = FOREVER  # when the first operation that cannot wait was sent after the last message
-        self._outbox: "queue.SimpleQueue[bytes]" = queue.SimpleQueue()  # encoded operations, and then b""
-        multiplex: Any = channel.stream_stream("/distlock.v1.StreamService/Multiplex", response_deserializer=self._on_data)
-        self._rpc = multiplex(self._batches(), metadata=headers)
-        try:
-            threading.Thread(target=self._read, name="distlock stream", daemon=True).start()
-        except RuntimeError:
-            self.cancel()
-            raise
+        self._batch = bytearray()  # encoded messages; concatenating them merges their operations
+        self._batched = 0  # the number of those operations
+        self._rpc = Rpc("/distlock.v1.StreamService/Multiplex", headers, self._receive, self._on_end)
+        connection.start(self._rpc)
 
     def send(self, call: Call, request: Any) -> bool:
         """Queues an operation, unless it is too large."""
@@ -90,8 +80,21 @@ class Stream:
         self._pending[id], call.id, call.abort = call, id, self._abort
         if call.kind is not pb.AcquireRequest and call.sent < self.silent_since:
             self.silent_since = call.sent
-        self._outbox.put(data)
+        self._enqueue(data)
         return True
+
+    def _enqueue(self, data: bytes) -> None:
+        if not self._batched:
+            self._loop.call_soon(self._flush)
+        self._batch += data
+        self._batched += 1
+        if len(self._batch) >= MAX_MESSAGE or self._batched >= MAX_BATCH:
+            self._flush()
+
+    def _flush(self) -> None:
+        if self._batched:
+            self.connection.send(self._rpc, bytes(self._batch))
+            self._batch, self._batched = bytearray(), 0
 
     def retire(self) -> None:
         """Ends the stream once its pending operations are done."""
@@ -102,8 +105,7 @@ class Stream:
     def cancel(self, why: str = CONNECTION_LOST, reason: str = "") -> None:
         """Ends the stream. Its pending operations may have been executed, whatever ended it."""
         self.is_open = False
-        self._outbox.put(b"")
-        self._rpc.cancel()
+        self.connection.cancel(self._rpc)
         pending, self._pending = self._pending, {}
         for call in pending.values():
             call.finish(None, TransientError(why, reason))
@@ -113,7 +115,7 @@ class Stream:
         if call.kind is pb.AcquireRequest:
             self._last_id += 1
             cancel = stream_pb2.Operation(id=self._last_id, cancel=stream_pb2.CancelRequest(id=call.id))
-            self._outbox.put(stream_pb2.MultiplexRequest(operations=[cancel]).SerializeToString())
+            self._enqueue(stream_pb2.MultiplexRequest(operations=[cancel]).SerializeToString())
         if not self.is_open:
             self.retire()
 
@@ -135,36 +137,6 @@ class Stream:
         if not self.is_open:
             self.retire()
 
-    # Other threads run the rest.
-
-    def _batches(self) -> Iterator[bytes]:
-        """Yields whatever is queued as one message. Concatenating messages merges their operations."""
-        while True:
-            batch = [self._outbox.get()]
-            size = len(batch[0])
-            while batch[-1] and size < MAX_MESSAGE and len(batch) < MAX_BATCH and not self._outbox.empty():
-                batch.append(self._outbox.get())
-                size += len(batch[-1])
-            if not batch[-1]:
-                return
-            yield b"".join(batch)
-
-    def _on_data(self, data: bytes) -> bytes:
-        """Takes a message from gRPC's polling thread, which is one thread switch earlier than _read could."""
-        self._post(self._receive, data)
-        return data
-
-    def _read(self) -> None:
-        error: DistlockError = TransientError(CONNECTION_LOST)
-        try:
-            for _ in self._rpc:
-                pass
-        except grpc.RpcError as e:
-            error = from_rpc_error(e)
-        except ValueError:  # the channel was closed
-            pass
-        self._post(self.cancel, str(error), "" if isinstance(error, TransientError) else STREAM_REJECTED)
-
-    def _post(self, function: Callable[..., None], *args: Any) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(function, *args)
+    def _on_end(self, error: Optional[DistlockError]) -> None:
+        was_rejected = error is not None and not isinstance(error, TransientError)
+        self.cancel(str(error or CONNECTION_LOST), STREAM_REJECTED if was_rejected else "")

@@ -1,4 +1,4 @@
-"""The background thread that renews leases, one per process, and gRPC's fork and greenlet setup."""
+"""The background thread that renews leases. Each process has its own."""
 
 import asyncio
 import collections
@@ -7,14 +7,10 @@ import contextvars
 import os
 import sys
 import threading
-import weakref
 from typing import Any, Callable, Coroutine, Deque, Dict, Generic, List, Optional, Set, TypeVar
 
-import grpc
-import grpc.experimental.gevent
-from grpc._cython import cygrpc
-
 from .errors import ClosedError, DistlockError
+from .eventloop import Loop
 
 T = TypeVar("T")
 
@@ -22,42 +18,14 @@ WAKEUP_TIMEOUT = 0.05  # seconds; see _Mailbox.post_and_wait
 
 _lock = threading.RLock()  # reentrant, because a signal handler may use a client during loop()
 _loop: Optional[asyncio.AbstractEventLoop] = None
-_channels: "weakref.WeakSet[grpc.Channel]" = weakref.WeakSet()  # open connections
-_inherited = False  # whether the parent had an open connection when it forked this process
+_inherited: List[Loop] = []  # never collected, because their unfinished tasks would then run cleanup and warn
 
 
-def prepare_grpc(loops: bool = True) -> None:
-    """Sets up gRPC for gevent before first use. Raises DistlockError if every call would hang.
-
-    loops is true if the calls need the background thread's event loop.
-    """
-    if _inherited and not cygrpc.is_fork_support_enabled():
-        raise DistlockError(
-            "gRPC cannot be used in a process that was forked while its parent had a connection; start processes "
-            "with multiprocessing's spawn or forkserver method, or set GRPC_ENABLE_FORK_SUPPORT=1 for the parent"
-        )
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
-    if gevent and gevent.is_module_patched("threading"):
-        if not cygrpc.g_gevent_activated:
-            grpc.experimental.gevent.init_gevent()
-    elif loops and gevent and gevent.is_module_patched("select"):
+def check_greenlets() -> None:
+    """Raises DistlockError if the background thread would hang."""
+    gevent = sys.modules.get("gevent.monkey")
+    if gevent and gevent.is_module_patched("select") and not gevent.is_module_patched("threading"):
         raise DistlockError("gevent has patched select but not threading; call gevent.monkey.patch_all() without arguments")
-    if eventlet and eventlet.is_monkey_patched("thread"):
-        raise DistlockError("gRPC does not work with eventlet's threads; use gevent, or call eventlet.monkey_patch(thread=False)")
-
-
-def connect(endpoint: str, options: Any, credentials: Optional[grpc.ChannelCredentials] = None) -> grpc.Channel:
-    """Opens a connection. Close it with disconnect."""
-    prepare_grpc(loops=False)
-    channel = grpc.secure_channel(endpoint, credentials, options) if credentials else grpc.insecure_channel(endpoint, options)
-    _channels.add(channel)
-    return channel
-
-
-def disconnect(channel: grpc.Channel) -> None:
-    """Closes a connection and cancels all calls on it."""
-    channel.close()
-    _channels.discard(channel)
 
 
 def loop() -> asyncio.AbstractEventLoop:
@@ -66,7 +34,7 @@ def loop() -> asyncio.AbstractEventLoop:
     if _loop is None:
         with _lock:
             if _loop is None:
-                new_loop = asyncio.SelectorEventLoop()
+                new_loop = Loop()
                 threading.Thread(target=new_loop.run_forever, name="distlock", daemon=True).start()
                 _loop = _loop or new_loop  # a signal handler may have set it first
     return _loop
@@ -158,7 +126,7 @@ class Job(Generic[T]):
     If the caller is interrupted or canceled, the job still begins, and its task is canceled at its
     first await, so that a release takes effect and cleanup runs.
 
-    Callers never use gRPC or a concurrent.futures.Future themselves: Ctrl-C could leave an internal
+    Callers never use a connection or a concurrent.futures.Future themselves: Ctrl-C could leave an internal
     lock held, and the background thread would then block forever.
     """
 
@@ -266,8 +234,11 @@ async def run_async(work: Coroutine[Any, Any, T]) -> T:
 
 def _forked() -> None:
     """Resets the state in a forked child, which inherits no threads and must start its own."""
-    global _loop, _lock, _mailbox, _inherited
-    _loop, _lock, _mailbox, _inherited = None, threading.RLock(), _Mailbox(), _inherited or bool(_channels)
+    global _loop, _lock, _mailbox
+    if isinstance(_loop, Loop):
+        _loop.is_inherited = True
+        _inherited.append(_loop)
+    _loop, _lock, _mailbox = None, threading.RLock(), _Mailbox()
 
 
 if hasattr(os, "register_at_fork"):

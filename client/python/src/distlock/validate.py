@@ -9,7 +9,7 @@ from .proto import v1_pb2 as pb
 
 # The checks name built-in types first, because those are much faster than the abstract ones.
 
-YEAR = 365 * 86400  # seconds; gRPC cannot wait for centuries
+YEAR = 365 * 86400  # seconds; gRPC's timeouts have at most eight digits
 
 
 def seconds(field: str, value: Any, positive: bool = False, otherwise: str = "") -> float:
@@ -58,7 +58,7 @@ def endpoints(text: str) -> List[str]:
 
 
 def endpoint(text: str) -> str:
-    """Validates HOST:PORT. gRPC would silently reduce a larger port modulo 65536."""
+    """Validates HOST:PORT."""
     host, _, port = text.rpartition(":")
     is_port = port.isascii() and port.isdecimal() and 0 < int(port) < 1 << 16
     if "://" in text or not is_port or ":" in host and not host.startswith("["):

@@ -1,15 +1,14 @@
 """Watches and observers, which survive reconnects. They run in the background thread."""
 
 import asyncio
-import threading
-from typing import Any, AsyncIterator, Optional, Tuple
-
-import grpc
+from typing import AsyncIterator, Optional, Tuple, Union
 
 from .backoff import Backoff
+from .calls import METHODS
 from .clock import now
+from .connection import Rpc
 from .core import Core
-from .errors import DistlockError, OutOfRangeError, TransientError, UnauthenticatedError, from_rpc_error
+from .errors import DistlockError, OutOfRangeError, TransientError, UnauthenticatedError
 from .proto import v1_pb2 as pb
 
 
@@ -76,35 +75,21 @@ async def observe(core: Core, name: str) -> AsyncIterator[Optional[pb.Holder]]:
 async def _listen(core: Core, prefix: str, from_revision: int) -> AsyncIterator[pb.WatchResponse]:
     """Yields the responses of one Watch call until the server closes the stream."""
     core.own()
-    core.servers.start_probe()
-    cluster = core.servers.cluster
-    call = core.servers.method(pb.WatchRequest)(pb.WatchRequest(prefix=prefix, from_revision=from_revision), metadata=core.servers.headers(pb.WatchRequest))
-    core.servers.track(call)
-    channel = core.servers.channel
-    event_loop = asyncio.get_running_loop()
-    received: "asyncio.Queue[Any]" = asyncio.Queue()
-
-    def receive() -> None:
-        try:
-            for response in call:
-                event_loop.call_soon_threadsafe(received.put_nowait, response)
-            event_loop.call_soon_threadsafe(received.put_nowait, None)
-        except grpc.RpcError as e:
-            event_loop.call_soon_threadsafe(received.put_nowait, from_rpc_error(e))
-
-    threading.Thread(target=receive, name="distlock watch", daemon=True).start()
-    core.servers.waiting += 1
+    servers, cluster = core.servers, core.servers.cluster
+    received: "asyncio.Queue[Union[pb.WatchResponse, DistlockError, None]]" = asyncio.Queue()
+    connection, path = servers.pick(), METHODS[pb.WatchRequest][0]
+    rpc = Rpc(path, servers.headers(pb.WatchRequest), lambda data: received.put_nowait(pb.WatchResponse.FromString(data)), received.put_nowait)
+    connection.start(rpc, pb.WatchRequest(prefix=prefix, from_revision=from_revision).SerializeToString())
     try:
         while True:
-            response = await received.get()
+            with servers.liveness:
+                response = await received.get()
             if response is None:
                 return
+            if isinstance(response, TransientError):
+                servers.failed(connection, cluster, response)
             if isinstance(response, DistlockError):
-                if isinstance(response, TransientError):
-                    core.servers.observe_cluster(cluster, response.cluster)
-                    core.servers.failed(channel, response)
                 raise response
             yield response
     finally:
-        core.servers.waiting -= 1
-        call.cancel()
+        connection.cancel(rpc)

@@ -1,0 +1,126 @@
+"""The files with which a client authenticates itself and its servers."""
+
+import contextlib
+import importlib.util
+import os
+import re
+import ssl
+import stat
+import sys
+from typing import NamedTuple, Optional, Tuple
+
+from .errors import InvalidError
+from .expiry import ExpiryWarning
+
+
+class TLS(NamedTuple):
+    """Paths of the PEM files for TLS.
+
+    ca contains the CAs that sign server certificates; None uses the system's CAs. cert and key are
+    the client's certificate and key. The key must not be world-readable.
+
+    The files are reloaded for each connection. If they are unusable at that point, the client keeps
+    their previous contents.
+    """
+
+    ca: Optional[str] = None
+    cert: Optional[str] = None
+    key: Optional[str] = None
+
+    def credentials(self) -> ssl.SSLContext:
+        """Reads the files."""
+        if (self.cert is None) != (self.key is None):
+            raise InvalidError("cert and key must be given together")
+        _read_all(self)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.set_alpn_protocols(["h2"])
+        ca = self.ca or _default_ca()
+        for file, load in (ca, context.load_verify_locations), (self.cert, lambda cert: context.load_cert_chain(cert, self.key)):
+            try:
+                if file:
+                    load(file)
+            except OSError as e:
+                raise InvalidError(f"{file} cannot be used: {(getattr(e, 'reason', None) or str(e)).lower().replace('_', ' ')}") from e
+        if not self.ca and not os.environ.get(_ROOTS_VARIABLE):
+            context.load_default_certs()
+        return context
+
+
+_ROOTS_VARIABLE = "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"  # every gRPC program reads it
+
+
+def _default_ca() -> Optional[str]:
+    """Returns a file of CAs for a client that names none. grpcio ships one, for a Python that finds no system CAs, as is common on macOS."""
+    if os.environ.get(_ROOTS_VARIABLE):
+        return os.environ[_ROOTS_VARIABLE]
+    system = ssl.get_default_verify_paths()
+    package = None if system.cafile or sys.platform == "win32" else importlib.util.find_spec("grpc")  # without importing it
+    bundled = os.path.join(os.path.dirname(package.origin), "_cython", "_credentials", "roots.pem") if package and package.origin else ""
+    return bundled if os.path.exists(bundled) else None
+
+
+def _read_all(tls: TLS) -> Tuple[bytes, ...]:
+    return tuple(read(file, secret) for file, secret in ((tls.ca, False), (tls.cert, False), (tls.key, True)) if file)
+
+
+class TLSFiles:
+    """The TLS settings of one client. The constructor rejects unusable files."""
+
+    def __init__(self, tls: TLS) -> None:
+        self._tls = tls
+        self._contents = _read_all(tls)
+        self._context = tls.credentials()
+
+    def context(self) -> ssl.SSLContext:
+        """Returns the settings for a new connection. Loading CAs is slow, so it loads the files only if they have changed."""
+        with contextlib.suppress(InvalidError):
+            contents = _read_all(self._tls)
+            if contents != self._contents:
+                self._context, self._contents = self._tls.credentials(), contents
+        return self._context
+
+
+class TokenFile:
+    """A file with a bearer token. The constructor rejects an unusable one."""
+
+    def __init__(self, file: str) -> None:
+        self._file = file
+        self._expiry = ExpiryWarning(str(file))
+        self.authorization = ""  # the last token read, as a header value
+        self.was_rejected = False  # by a server, since it was read
+        self.reload()
+
+    def reload(self) -> None:
+        """Reads the token. If the file is missing or half written, as during rotation, keeps the last one."""
+        try:
+            words = read(str(self._file), secret=True).decode("utf-8-sig", "replace").split()
+            if len(words) != 1 or not words[0].isascii() or not words[0].isprintable():
+                raise InvalidError(f"{self._file} must contain exactly one token")
+            self.authorization, self.was_rejected = "Bearer " + words[0], False
+        except InvalidError:
+            if not self.authorization:
+                raise
+        self._expiry.check(self.authorization)
+
+
+_SECRET = re.compile(r"dlk_[\w-]{16,}|eyJ[\w-]{8,}\.eyJ|PRIVATE KEY")
+_JWT = re.compile(rb"(\xef\xbb\xbf)?\s*e[wy][\w-]+\.[\w-]+\.[\w-]+\s*")
+
+
+def read(file: str, secret: bool = False) -> bytes:
+    """Reads a file. It must not be world-writable or, if it is secret, accessible to other users.
+
+    A JWT may be world-readable, because Kubernetes mounts those with mode 0644.
+    """
+    try:
+        with open(file, "rb") as f:
+            mode = stat.S_IMODE(os.fstat(f.fileno()).st_mode)
+            contents = f.read()
+            secret = secret and not _JWT.fullmatch(contents)
+            if mode & (0o007 if secret else 0o002):
+                raise InvalidError(f"any user can {'read' if secret else 'modify'} {file}; run chmod {'600' if secret else '644'} {file}")
+            return contents
+    except OSError as e:
+        if _SECRET.search(str(file)):  # the message and the cause would reveal it
+            raise InvalidError("got a token or key instead of a path; put it in a file") from None
+        raise InvalidError(f"{file}: {e.strerror}") from e

@@ -1,0 +1,69 @@
+"""Makes calls leave a silent server. Only the background thread uses this module.
+
+A server may stop without closing its connections, or its packets may get lost, and a wait for a
+lock has no timeout that would reveal this.
+"""
+
+from typing import Optional, Tuple
+
+from .connection import Connection
+from .endpoints import Endpoints
+from .eventloop import PatientTimer
+
+TICKS = 4  # in one silence timeout
+
+
+class Liveness:
+    """Watches the current connection while any caller is inside its with block."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        self._waiting = 0
+        self._timer: Optional[PatientTimer] = None
+        self._progress: Tuple[Optional[Connection], float] = None, 0  # as of the last tick
+        self._quiet_ticks = 0
+
+    def __enter__(self) -> None:
+        self._waiting += 1
+        if not self._timer:
+            self._progress, self._quiet_ticks = self._observe(), 0
+            self._schedule()
+
+    def __exit__(self, *_: object) -> None:
+        self._waiting -= 1
+
+    def _observe(self) -> Tuple[Optional[Connection], float]:
+        connection = self._endpoints.current.connection
+        return connection, connection.heard if connection else 0
+
+    def _schedule(self) -> None:
+        self._timer = PatientTimer(self._endpoints.silence_timeout / TICKS, self._tick)
+
+    def _tick(self) -> None:
+        self._timer = None
+        if not self._waiting:
+            return
+        self._schedule()
+        before, self._progress = self._progress, self._observe()
+        connection = self._progress[0]
+        self._quiet_ticks = self._quiet_ticks + 1 if self._progress == before else 0
+        if connection and not connection.error:
+            self._handle_silence(connection)
+
+    def _handle_silence(self, connection: Connection) -> None:
+        endpoints, timeout = self._endpoints, self._endpoints.silence_timeout
+        tick = timeout / TICKS
+        if connection.is_established:
+            timeout = max(timeout, endpoints.current.patience)
+        elif endpoints.saw_silence:  # much of the lease is used up, and the dial continues in the background
+            timeout /= 2
+        quiet = self._quiet_ticks * tick
+        if quiet >= timeout / 2:
+            endpoints.current.probe()
+        if quiet >= timeout:
+            self._quiet_ticks = 0
+            endpoints.leave_silent(connection)
+        elif quiet + tick >= timeout:  # whatever has silenced this connection may have silenced the standbys too
+            for standby in endpoints.standbys:
+                standby.connect().is_silent = True
+                standby.probe()
