@@ -1,7 +1,8 @@
 #!/bin/sh
 # Builds the wheel, and tests it in a virtual environment with the releases of its dependencies that were
 # current when that was created. It also tests the same code with Debian's packages: in part or, with
-# FULL=1, including the conformance suite. FULL=1 also runs that suite without the stream.
+# FULL=1, including the conformance suite. FULL=1 also runs that suite without the stream, and
+# its scenarios about silence, whose limits are too tight for a busy machine. tests/test_endpoints.py has them in virtual time.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to install the tools} binary=${2:?the distlock binary to test with}
@@ -22,6 +23,7 @@ if grep deprecated "$tools/build.log"; then exit 1; fi
 # Run the conformance suite for threads and asyncio. Parallelism is low because Python starts slowly.
 suite() {
 	name=$1 without=$2
+	test -n "${FULL:-}" || without=$without,silence
 	shift 2
 	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"

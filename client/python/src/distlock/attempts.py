@@ -229,6 +229,6 @@ def may_have_reached_leader(call: Call) -> bool:
     error = call.error
     if not isinstance(error, TransientError):
         return True
-    is_unanswered = call.connection is not None and call.connection.heard < call.sent
+    is_unanswered = call.connection is not None and call.connection.heard <= call.sent
     has_no_leader = error.reason == "NOT_LEADER" and call.ended - call.sent < MIN_QUEUED
     return not (error.unsent or is_unanswered or has_no_leader)

@@ -123,7 +123,7 @@ class Endpoint:
                 return
             self.probed_at = None
             if connection.heard >= began:  # any response counts, because a proxy may reject health checks
-                self.patience = min(PATIENCE_FACTOR * (now() - began), MAX_PATIENCE)
+                self.patience = min(PATIENCE_FACTOR * (now() - max(began, connection.established_at)), MAX_PATIENCE)
             else:
                 self.close()
 
@@ -226,7 +226,7 @@ class Endpoints:
         self.saw_silence = self.saw_silence or connection.is_established
         connection.is_silent = True
         self._mark_failed()
-        connection.interrupt("no response to the DNS lookup" if self.current.host.is_unresolved else NO_RESPONSE)
+        connection.interrupt(NO_RESPONSE)
         self._choose_next(NO_RESPONSE)
 
     def fail_over(self, connection: Optional[Connection], error: TransientError) -> None:

@@ -34,24 +34,25 @@ class Loop(asyncio.SelectorEventLoop):
     @property
     def lag(self) -> float:
         """The longest time by which the loop has recently woken up late, or 0."""
-        return self._lag if self._lag and monotonic() < self._lag_until else 0.0
+        return self._lag if self._lag and self.time() < self._lag_until else 0.0
 
     def _poll(self, timeout: Optional[float]) -> List[Any]:
-        events: List[Any] = []
-        if timeout == 0 and self._skipped_polls < MAX_SKIPPED_POLLS:
-            self._skipped_polls += 1
-        else:
-            self._skipped_polls, began = 0, monotonic()
-            events = self._select(timeout)
+        try:
+            if timeout == 0 and self._skipped_polls < MAX_SKIPPED_POLLS:
+                self._skipped_polls += 1
+                return []
+            self._skipped_polls, began = 0, self.time()
+            events: List[Any] = self._select(timeout)
             if timeout is not None:
-                self._record_lag(monotonic() - began - timeout)
-        if self.is_inherited:  # a greenlet survives a fork, and must not renew the parent's locks
-            threading.Event().wait()
-        return events
+                self._record_lag(self.time() - began - timeout)
+            return events
+        finally:
+            if self.is_inherited:  # a greenlet survives a fork, and must not renew the parent's locks
+                threading.Event().wait()
 
     def _record_lag(self, late: float) -> None:
         if late > LATE_MARGIN and late > self.lag / 2:
-            self._lag, self._lag_until = late, monotonic() + min(10 * late, MAX_LAG_MEMORY)
+            self._lag, self._lag_until = late, self.time() + min(10 * late, MAX_LAG_MEMORY)
 
 
 def lag() -> float:

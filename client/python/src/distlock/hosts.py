@@ -39,7 +39,7 @@ class Host:
     @property
     def is_unresolved(self) -> bool:
         """Whether a dial has to wait for the name server."""
-        return self._lookup is not None and not self.addresses
+        return self._lookup is not None and not self.addresses and not self._error
 
     async def connect(self, index: int) -> socket.socket:
         """Connects to one of the addresses. All dials share a lookup, which finishes even if they give up."""
@@ -77,7 +77,7 @@ class Host:
             latest = _pair(found)
             kept = [address for address in self.addresses if address in latest]  # in their old order, whatever the name server's
             self.addresses = kept + [address for address in latest if address not in kept]
-        self._lookup, self._error = None, str(getattr(error, "strerror", None) or error)
+        self._lookup, self._error = None, str(getattr(error, "strerror", None) or error or "")
         lookup.set_result(None)
 
 

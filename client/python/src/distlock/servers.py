@@ -412,7 +412,10 @@ class Servers:
                 if sent and (may_have_executed(e) or (attempt_timeout == FOREVER and e.reason != "")):
                     known = True
                 sent = None
-                reasons[endpoint] = e
+                if str(e) == NO_RESPONSE and endpoint.host.is_unresolved:
+                    reasons[endpoint] = TransientError("no response to the DNS lookup")
+                elif str(e) != NO_RESPONSE or now() < deadline or endpoint not in reasons:  # the deadline may have cut the attempt short
+                    reasons[endpoint] = e
                 permanent = len(reasons) >= len(self.endpoints.all) and all(getattr(reason, "permanent", False) for reason in reasons.values())
                 if e.reason == "LEVEL_TOO_LOW":  # an older member may hold the level down for a long time
                     too_low_since = too_low_since or now()

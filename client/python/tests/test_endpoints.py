@@ -1,0 +1,295 @@
+"""Tests in virtual time for HTTP/2 and for the rules for finding a server."""
+
+import asyncio
+import functools
+import socket
+import types
+from typing import Any, Awaitable, Callable, Iterator, List
+
+import hyperframe.frame
+import pytest
+from network import Link, Network
+
+import distlock
+from distlock import clock, hosts, renewer, servers, thread
+from distlock.proto import v1_pb2 as pb
+
+A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+TTL = Network.ttl
+
+clients: List[distlock.AsyncClient] = []
+
+
+def connect(*names: str, **options: Any) -> distlock.AsyncClient:
+    clients.append(distlock.AsyncClient(*(f"{name}:1" for name in names), unary=True, **options))
+    return clients[-1]
+
+
+@pytest.fixture
+def net(monkeypatch: pytest.MonkeyPatch) -> Iterator[Network]:
+    net = Network()
+    errors: List[Any] = []
+    net.set_exception_handler(lambda _, context: errors.append(context))
+
+    def lookup_thread(target: Callable[[], None], **_: Any) -> Any:
+        return types.SimpleNamespace(start=lambda: net.call_later(net.lookup_time, target))
+
+    monkeypatch.setattr(thread, "_loop", net)
+    monkeypatch.setattr(clock, "_lease_clock", net.time)
+    monkeypatch.setattr(hosts, "_open", net.open)
+    monkeypatch.setattr(hosts, "threading", types.SimpleNamespace(Thread=lookup_thread))
+    monkeypatch.setattr(socket, "getaddrinfo", net.getaddrinfo_now)
+    yield net
+    while clients:
+        net.run_until_complete(clients.pop().close())
+    net.run_until_complete(asyncio.sleep(20))
+    assert all(link.is_closed for server in net.servers.values() for link in server.links)
+    net.close()
+    assert not errors
+
+
+def virtual(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    @functools.wraps(test)
+    def run(net: Network, **arguments: Any) -> None:
+        net.run_until_complete(test(net, **arguments))
+
+    return run
+
+
+@virtual
+async def test_large_request_waits_for_flow_control(net: Network) -> None:
+    await connect(A).get("x" * 300_000)
+    assert pb.GetRequest.FromString(net.servers[A].requests[0][2]).name == "x" * 300_000
+
+
+@virtual
+async def test_calls_beyond_the_servers_limit_are_queued(net: Network) -> None:
+    net.servers[A].max_streams = 2
+    client = connect(A)
+    await asyncio.gather(*(client.get("a") for _ in range(300)))
+    connection = client._core.servers.pick()
+    assert net.servers[A].calls["Get"] == 300 and len(net.servers[A].dials) == 1 and len(connection._http.streams) < 10
+
+
+@virtual
+async def test_goaway_finishes_accepted_calls_and_repeats_the_others(net: Network) -> None:
+    """Neither break could be repeated if its outcome were unknown."""
+    server, client = net.servers[A], connect(A)
+    server.delay = 0.1
+    breaks = asyncio.gather(client.force_release("accepted"), client.force_release("refused"))
+    await asyncio.sleep(0.05)
+    server.links[0].flush(hyperframe.frame.GoAwayFrame(last_stream_id=1).serialize())
+    await breaks
+    assert [pb.ForceReleaseRequest.FromString(body).name for _, _, body in server.requests] == ["accepted", "refused", "refused"]
+    assert [link.is_closed for link in server.links] == [True, False]
+
+
+@pytest.mark.parametrize("status, kind", (("502", distlock.UnavailableError), ("401", distlock.UnauthenticatedError), ("403", distlock.DeniedError)))
+@virtual
+async def test_error_page_is_not_parsed(net: Network, status: str, kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    def respond(link: Link, id: int, *_: Any) -> None:
+        link.send(id, [(":status", status), ("content-type", "text/html")], b"\0\0\0\0\1<html>", [])
+
+    monkeypatch.setattr(net.servers[A], "respond", respond)
+    with pytest.raises(kind, match=f"HTTP status {status}"):
+        await connect(A).get("a")
+
+
+@virtual
+async def test_undecodable_response_fails_the_connection(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(net.servers[A], "respond", lambda link, id, *_: link.succeed(id, b"\xff"))
+    await connect(A, B).get("a")
+    assert net.servers[A].links[0].is_closed and net.servers[B].calls["Get"] == 1
+
+
+@pytest.mark.parametrize("fault", ("frozen", "forgotten", "frozen follower"))
+@virtual
+async def test_holder_renews_before_half_of_its_ttl(net: Network, fault: str) -> None:
+    lock = await connect(A, B, C).lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(4.5)
+    assert [len(net.servers[name].links) for name in (A, B, C)] == [1, 1, 1]
+    if fault == "forgotten":
+        for server in net.servers.values():
+            server.forget()
+    elif fault == "frozen":
+        net.servers[A].is_frozen = True
+    else:
+        net.servers[B].is_frozen = True
+        net.servers[A].kill()
+    for _ in range(100):
+        await asyncio.sleep(0.05)
+        assert lock.remaining > TTL * 5 / 6 - TTL / 2
+
+
+@virtual
+async def test_lone_server_gets_a_new_connection_after_silence(net: Network) -> None:
+    lock = await connect(A).lock("a", ttl=TTL).acquire()
+    net.servers[A].forget()
+    await asyncio.sleep(2.8)
+    assert lock.remaining > 4 and len(net.servers[A].dials) == 2
+
+
+@virtual
+async def test_slow_server_keeps_its_connection(net: Network) -> None:
+    lock = await connect(A).lock("a", ttl=TTL).acquire()
+    net.servers[A].delay = 1.2
+    await asyncio.sleep(10)
+    dials = len(net.servers[A].dials)
+    await asyncio.sleep(60)
+    assert lock.remaining and len(net.servers[A].dials) == dials <= 3
+
+
+@virtual
+async def test_slow_handshake_is_not_repeated(net: Network) -> None:
+    client = connect(A)
+    await client.lock("a", ttl=30).acquire()
+    net.servers[A].links[0].abort()
+    net.servers[A].is_frozen = True
+    with pytest.raises(distlock.UnavailableError):
+        await client._core.call(pb.GetRequest(), 7)
+    assert len(net.servers[A].dials) == 2
+
+
+@virtual
+async def test_quiet_server_gets_no_repeated_renewal(net: Network) -> None:
+    client = connect(A)
+    await client.lock("a", ttl=TTL).acquire()
+    client._core.servers.endpoints.current.patience, net.servers[A].delay = 10, 1.5
+    await asyncio.sleep(3.4)
+    assert net.servers[A].calls["KeepAlive"] == 1
+
+
+@virtual
+async def test_busy_servers_get_no_standby_connections(net: Network) -> None:
+    await connect(A, B, C).lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(2.5)
+    net.servers[A].delay = 0.2
+    await asyncio.sleep(20)
+    assert len(net.servers[B].dials) + len(net.servers[C].dials) == 1
+
+
+@virtual
+async def test_many_calls_share_the_dials_of_a_dead_server(net: Network) -> None:
+    net.servers[A].is_down = True
+    client = connect(A)
+    errors = await asyncio.gather(*(client.get("a") for _ in range(50)), return_exceptions=True)
+    assert len(net.servers[A].dials) < 45 and all(f"{A}:1: failed to connect: Connection refused" in str(error) for error in errors)
+
+
+@virtual
+async def test_redirect_goes_straight_to_a_standby(net: Network) -> None:
+    client = connect(A, B, C)
+    await client.lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(4.5)
+    net.servers[A].leader = f"{C}:1"
+    await client.get("a")
+    assert [net.servers[name].calls["Get"] for name in (A, B, C)] == [1, 0, 1]
+
+
+@virtual
+async def test_renewal_is_retried_quickly_during_an_election(net: Network) -> None:
+    net.ttl = 30
+    lock = await connect(A).lock("a", ttl=30).acquire()
+    net.servers[A].leader = ""
+    await asyncio.sleep(10.1)
+    net.servers[A].leader = None
+    await asyncio.sleep(0.1)
+    assert lock.remaining > 24 and len(net.servers[A].dials) > 1  # a lone endpoint may be a load balancer
+
+
+@virtual
+async def test_dead_machine_delays_no_call_while_others_are_connected(net: Network) -> None:
+    net.unreachable.append(A)
+    net.servers[B].leader = net.servers[C].leader = ""
+    get = asyncio.ensure_future(connect(A, B, C).get("a"))
+    await asyncio.sleep(1.5)
+    net.unreachable.clear()
+    await get
+    assert net.servers[A].calls["Get"] == 1 and net.servers[B].calls["Get"] > 2
+
+
+@pytest.mark.parametrize("fault", ("frozen", "forgotten", "slow lookup", "no leader"))
+@virtual
+async def test_search_does_not_count_as_waiting(net: Network, fault: str) -> None:
+    net.names["first"], net.lookup_time = [A], 0.7 if fault == "slow lookup" else 0.01
+    net.servers[A].held = net.servers[B].held = ["a"]
+    net.servers[A].is_frozen = fault == "frozen"
+    client = connect("first", B)
+    if fault == "forgotten":
+        await client.get("a")
+        net.servers[A].forget()
+    elif fault == "no leader":
+        net.servers[A].leader = net.servers[B].leader = ""
+        net.call_later(1, setattr, net.servers[B], "leader", None)
+    with pytest.raises(distlock.NotAcquiredError, match="café"):
+        await client.lock("a", wait=0.9).acquire()
+    queued = min(at for at, method, _ in net.servers[A if fault == "slow lookup" else B].requests if method == "Acquire" and (fault != "no leader" or at > 1))
+    assert 0.8 < net.time() - queued < (1.8 if fault == "no leader" else 0.9)
+
+
+@pytest.mark.parametrize("wait", (0.001, 1))
+@virtual
+async def test_search_has_a_limit(net: Network, wait: float) -> None:
+    net.servers[A].leader = ""
+    with pytest.raises(distlock.UnansweredError):
+        await connect(A).lock("a", wait=wait).acquire()
+    assert net.time() == pytest.approx(wait + 2, abs=0.01) and net.servers[A].calls["Acquire"] < 40
+
+
+@virtual
+async def test_each_address_of_a_name_is_an_endpoint(net: Network) -> None:
+    net.names["locks"] = [A, B, C]
+    net.servers[A].is_frozen, net.servers[B].leader = True, ""
+    await connect("locks").get("a")
+    assert net.servers[C].calls["Get"] == 1 and net.time() < 1.2
+
+
+@virtual
+async def test_other_ip_version_is_tried_soon(net: Network) -> None:
+    net.names["locks"], net.unreachable = ["2001:db8::1", A], ["2001:db8::1"]
+    await connect("locks").get("a")
+    assert net.time() == pytest.approx(0.3, abs=0.05)
+
+
+@virtual
+async def test_slow_lookup_is_shared_and_finishes(net: Network) -> None:
+    net.names["locks"], net.lookup_time = [A], 12
+    client = connect("locks")
+    with pytest.raises(distlock.UnavailableError, match="DNS"):
+        await client.get("a")
+    await client.get("a")
+    assert net.lookups == 1
+
+
+@pytest.mark.parametrize("fault", ("fails", "is slow", "has lost the name"))
+@virtual
+async def test_addresses_outlast_the_name_server(net: Network, fault: str) -> None:
+    net.names["locks"] = [A]
+    client = connect("locks", timeout=1)
+    await client.get("a")
+    net.servers[A].links[0].abort()
+    net.names["locks"] = socket.gaierror(socket.EAI_NONAME if fault == "has lost the name" else socket.EAI_AGAIN, "no answer")
+    net.lookup_time = 5 if fault == "is slow" else 0.01
+    if fault == "has lost the name":
+        with pytest.raises(distlock.UnavailableError, match="the DNS lookup failed: no answer"):
+            await client.get("a")
+    else:
+        await client.get("a")
+
+
+@virtual
+async def test_lagging_thread_renews_early_without_reading_its_token(net: Network, tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / "token"
+    file.touch(0o600)
+    file.write_text("old")
+    client = connect("127.0.0.1", token_file=str(file))
+    await client.lock("a", ttl=TTL).acquire()
+    token, server = client._core.servers._token, net.servers["127.0.0.1"]
+    for module in servers, renewer:
+        monkeypatch.setattr(module, "lag", lambda: 0.3)
+    file.write_text("new")
+    await asyncio.sleep(1.2)
+    assert token and server.calls["KeepAlive"] == 1 and token.authorization == "Bearer old"
+    monkeypatch.setattr(server, "respond", lambda link, id, *_: link.fail(id, 16, "TOKEN_UNKNOWN", {}))
+    await asyncio.sleep(2)
+    assert token.authorization == "Bearer new"
