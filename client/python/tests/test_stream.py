@@ -247,6 +247,8 @@ def test_renewals_avoid_a_stuck_stream(proxy: Proxy, client: distlock.Client, mo
     proxy.edit = lambda *_: []
     for _ in range(2):
         thread.loop().call_soon_threadsafe(client._core.renewer.renew, lease._state)
+        client.get("the connection works")
+        client.get("and has responded since the renewal")
     until(lambda: lease._state.acknowledged >= 2)
 
 

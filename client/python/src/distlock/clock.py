@@ -7,6 +7,7 @@ from typing import Callable
 
 monotonic: Callable[[], float]  # for timers
 _lease_clock: Callable[[], float]
+thread_time: Callable[[], float] = functools.partial(time.thread_time)  # CPU time
 
 if sys.platform == "win32":
     monotonic = _lease_clock = functools.partial(time.monotonic)

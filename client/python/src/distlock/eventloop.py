@@ -5,11 +5,12 @@ waits for that whole call. So the loop avoids system calls, and measures how lat
 """
 
 import asyncio
+import math
 import selectors
 import threading
 from typing import Any, Callable, List, Optional
 
-from .clock import monotonic
+from .clock import monotonic, thread_time
 
 LATE_MARGIN = 0.05  # seconds after which a timer counts as late
 MAX_LATE_TIMERS = 4  # in a row; see PatientTimer
@@ -25,6 +26,7 @@ class Loop(asyncio.SelectorEventLoop):
         self._select, selector.select = selector.select, self._poll
         self._skipped_polls = 0
         self._lag = self._lag_until = 0.0
+        self._woke_at, self._worked = math.inf, 0.0  # both clocks after the last poll
         self.is_inherited = False  # this process is a fork of the one that started the loop
         super().__init__(selector)
 
@@ -33,7 +35,7 @@ class Loop(asyncio.SelectorEventLoop):
 
     @property
     def lag(self) -> float:
-        """The longest time by which the loop has recently woken up late, or 0."""
+        """The longest time for which the loop has recently had to wait for its turn, or 0."""
         return self._lag if self._lag and self.time() < self._lag_until else 0.0
 
     def _poll(self, timeout: Optional[float]) -> List[Any]:
@@ -42,9 +44,11 @@ class Loop(asyncio.SelectorEventLoop):
                 self._skipped_polls += 1
                 return []
             self._skipped_polls, began = 0, self.time()
+            self._record_lag(began - self._woke_at - (thread_time() - self._worked))
             events: List[Any] = self._select(timeout)
+            self._woke_at, self._worked = self.time(), thread_time()
             if timeout is not None:
-                self._record_lag(self.time() - began - timeout)
+                self._record_lag(self._woke_at - began - timeout)
             return events
         finally:
             if self.is_inherited:  # a greenlet survives a fork, and must not renew the parent's locks

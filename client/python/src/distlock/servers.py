@@ -284,7 +284,8 @@ class Servers:
         if not stream or not stream.is_open:
             return None
         has_old_token = self._token is not None and stream is not self._headers_checked and stream.headers != self.headers(call.kind)
-        is_stuck = call.sent - stream.silent_since > min(MAX_STREAM_SILENCE, self.endpoints.shortest_ttl / 8)  # a unary call may take another route
+        is_overdue = call.sent - stream.silent_since > min(MAX_STREAM_SILENCE, self.endpoints.shortest_ttl / 8)
+        is_stuck = is_overdue and not self.is_quiet_since(stream.silent_since)  # a unary call may take another route
         if has_old_token or is_stuck or stream.cluster is not self.cluster:
             stream.retire()
             return None
