@@ -28,6 +28,7 @@ class Server:
         self.leader: Optional[str] = None  # it rejects calls with NOT_LEADER and this address, which may be ""
         self.delay = 0.001  # of every response
         self.held: List[str] = []  # a wait for these locks times out
+        self.gone: List[int] = []  # lease IDs
         self.max_streams = 100
         self.dials: List[float] = []
         self.calls: Counter[str] = collections.Counter()
@@ -55,8 +56,11 @@ class Server:
                 hold = pb.Hold(token=len(self.requests), lease_id=wanted.request_id >> 12, locks=[pb.HeldLock(name=wanted.names[0])])
                 link.succeed(id, pb.AcquireResponse(hold=hold).SerializeToString())
         elif method == "KeepAlive":
-            response = pb.KeepAliveResponse(requests=[pb.KeepAliveResponse.Request(waiting=True, attached=True)])
-            response.results.add().ttl.seconds = link.network.ttl
+            renewed, response = pb.KeepAliveRequest.FromString(request), pb.KeepAliveResponse()
+            for lease_id in renewed.lease_ids:
+                response.results.add(ttl={"seconds": link.network.ttl}, problem=pb.Problem() if lease_id in self.gone else None)
+            for _ in renewed.request_ids:
+                response.requests.add(waiting=True, attached=True)
             link.succeed(id, response.SerializeToString())
         else:
             link.succeed(id, b"")
@@ -72,7 +76,6 @@ class Link(asyncio.Transport):
         self.http.local_settings = h2.settings.Settings(False, {h2.settings.SettingCodes.MAX_CONCURRENT_STREAMS: server.max_streams})
         self.http.initiate_connection()
         self.streams: Dict[int, Tuple[str, bytearray]] = {}
-        self.writes = 0
 
     def is_closing(self) -> bool:
         return self.is_closed
@@ -83,7 +86,6 @@ class Link(asyncio.Transport):
             self.loop.call_soon(self.client.connection_lost, None)
 
     def write(self, data: Any) -> None:
-        self.writes += 1
         if self.server.is_frozen or self.is_forgotten:
             return
         for event in self.http.receive_data(data):
@@ -120,7 +122,10 @@ class Link(asyncio.Transport):
             self.http.send_headers(id, headers)
         except h2.exceptions.ProtocolError:  # the client has canceled the call
             return
-        self.http.send_data(id, body, end_stream=not trailers)
+        for at in range(0, len(body), 10_000):
+            self.http.send_data(id, body[at : at + 10_000])
+        if not trailers:
+            self.http.end_stream(id)
         if trailers:
             self.http.send_headers(id, trailers, end_stream=True)
         self.flush()

@@ -6,6 +6,7 @@ import socket
 import types
 from typing import Any, Awaitable, Callable, Iterator, List
 
+import h2.errors
 import hyperframe.frame
 import pytest
 from network import Link, Network
@@ -84,6 +85,75 @@ async def test_goaway_finishes_accepted_calls_and_repeats_the_others(net: Networ
     assert [link.is_closed for link in server.links] == [True, False]
 
 
+@virtual
+async def test_turned_away_call_is_resent_at_once(net: Network) -> None:
+    """The grant is not doubtful either, as after a second attempt."""
+    server, client = net.servers[A], connect(A)
+    await client.get("a")
+    server.links[0].is_forgotten = True
+    acquiring = asyncio.ensure_future(client.lock("a").acquire())
+    await asyncio.sleep(0.001)
+    server.links[0].is_forgotten = False
+    server.links[0].flush(hyperframe.frame.GoAwayFrame(last_stream_id=1).serialize())
+    await acquiring
+    assert net.time() < 0.01 and not server.calls["KeepAlive"]
+
+
+@virtual
+async def test_wait_leaves_a_draining_connection(net: Network) -> None:
+    """Nothing would notice if that connection went silent."""
+    server = net.servers[A]
+    server.held = ["a"]
+    net.call_later(0.1, lambda: server.links[0].flush(hyperframe.frame.GoAwayFrame(last_stream_id=1).serialize()))
+    net.call_later(0.2, lambda: server.links[0].__setattr__("is_forgotten", True))
+    with pytest.raises(distlock.NotAcquiredError):
+        await connect(A).lock("a", wait=20).acquire()
+    assert [at for at, method, _ in server.requests if method == "Acquire"][1] < 6
+
+
+@virtual
+async def test_refused_stream_is_repeated(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(link: Link, id: int, *_: Any) -> None:
+        link.http.reset_stream(id, h2.errors.ErrorCodes.REFUSED_STREAM)
+        link.flush()
+
+    monkeypatch.setattr(net.servers[A], "respond", refuse)
+    await connect(A, B).force_release("a")
+    assert net.servers[B].calls["ForceRelease"] == 1
+
+
+@virtual
+async def test_responses_exceed_the_window(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    large = pb.GetResponse(lock=pb.Lock(name="x" * 300_000))
+    monkeypatch.setattr(net.servers[A], "respond", lambda link, id, *_: link.succeed(id, large.SerializeToString()))
+    client = connect(A)
+    for _ in range(5):
+        assert await client.get("a") == large.lock
+
+
+@virtual
+async def test_waits_do_not_crowd_out_other_calls(net: Network) -> None:
+    server, client = net.servers[A], connect(A)
+    server.max_streams, server.held = 4, ["held"]
+    lock = await client.lock("a", ttl=TTL).acquire()
+    waits = asyncio.gather(*(client.lock("held", wait=20).acquire() for _ in range(10)), return_exceptions=True)
+    await asyncio.sleep(10)
+    await lock.release()
+    await waits
+    assert len(server.dials) == 1
+
+
+@virtual
+async def test_unary_renewals_share_calls(net: Network) -> None:
+    server, client = net.servers[A], connect(A)
+    locks = []
+    for i in range(100):
+        locks.append(await client.lock(str(i), ttl=TTL).acquire())
+    server.gone = [locks[42].lease_id]
+    await asyncio.sleep(3)
+    assert [i for i, lock in enumerate(locks) if lock.lost] == [42] and server.calls["KeepAlive"] < 15
+
+
 @pytest.mark.parametrize("status, kind", (("502", distlock.UnavailableError), ("401", distlock.UnauthenticatedError), ("403", distlock.DeniedError)))
 @virtual
 async def test_error_page_is_not_parsed(net: Network, status: str, kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,6 +207,76 @@ async def test_slow_server_keeps_its_connection(net: Network) -> None:
     dials = len(net.servers[A].dials)
     await asyncio.sleep(60)
     assert lock.remaining and len(net.servers[A].dials) == dials <= 3
+
+
+@virtual
+async def test_patience_follows_the_response_time(net: Network) -> None:
+    server, client = net.servers[A], connect(A, B)
+    await client.get("a")
+    await asyncio.sleep(1)
+    server.delay = 0.6
+    await client.get("a")  # is long enough for a health check
+    await asyncio.sleep(1)
+    server.delay = 1.5
+    await client.get("a")
+    assert not net.servers[B].dials
+    server.delay = 0.001
+    await client.lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(2.5)
+    server.is_frozen, began = True, net.time()
+    await client.get("a")
+    assert net.time() - began < 1
+
+
+@virtual
+async def test_redirecting_follower_may_be_slow(net: Network) -> None:
+    server, client = net.servers[A], connect(A)
+    net.servers[B].is_down = True
+    await client.lock("a", ttl=TTL).acquire()
+    server.leader = f"{B}:1"
+    await asyncio.sleep(2.01)
+    server.leader, server.delay = None, 1.5
+    await asyncio.sleep(2)
+    assert len(server.dials) == 1
+
+
+@virtual
+async def test_dial_gets_half_the_timeout_after_silence(net: Network) -> None:
+    client = connect(A, B, C)
+    await client.get("a")
+    net.servers[A].is_frozen = net.servers[B].is_frozen = True
+    await client.get("a")
+    assert net.servers[C].dials[0] - net.servers[B].dials[0] < 0.8
+
+
+@virtual
+async def test_dead_standby_is_rarely_dialed(net: Network) -> None:
+    net.servers[C].is_down = True
+    await connect(A, B, C).lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(30)
+    assert len(net.servers[C].dials) == 2
+
+
+@virtual
+async def test_waits_follow_a_switch(net: Network) -> None:
+    client = connect(A, B)
+    net.servers[A].held = ["a"]
+    wait = asyncio.ensure_future(client.lock("a", wait=60).acquire())
+    await asyncio.sleep(0.1)
+    net.servers[A].leader = ""
+    await client.get("b")
+    await asyncio.wait_for(wait, 0.1)
+
+
+@virtual
+async def test_success_gives_each_endpoint_a_new_turn(net: Network) -> None:
+    client = connect(A, B)
+    net.servers[A].leader = ""
+    lock = await client.lock("a", ttl=TTL).acquire()
+    await asyncio.sleep(1)
+    net.servers[A].leader, net.servers[B].leader = None, ""
+    await asyncio.sleep(1.03)
+    assert lock.remaining > 4.9
 
 
 @virtual
@@ -206,6 +346,36 @@ async def test_dead_machine_delays_no_call_while_others_are_connected(net: Netwo
     net.unreachable.clear()
     await get
     assert net.servers[A].calls["Get"] == 1 and net.servers[B].calls["Get"] > 2
+
+
+@virtual
+async def test_restarted_leader_is_found_while_others_are_connected(net: Network) -> None:
+    net.servers[A].is_down, net.servers[B].leader = True, ""
+    net.call_later(1, setattr, net.servers[A], "is_down", False)
+    await connect(A, B).get("a")
+
+
+@virtual
+async def test_live_server_does_not_extend_a_short_wait(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    server, client = net.servers[A], connect(A)
+    await client.get("a")
+    respond = server.respond
+    monkeypatch.setattr(server, "respond", lambda link, id, method, request: method == "Acquire" or respond(link, id, method, request))
+    with pytest.raises(distlock.UnansweredError):
+        await client.lock("a", wait=0.2).acquire()
+    assert net.time() < 0.21
+
+
+@virtual
+async def test_rotating_name_server_hides_no_address(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    def rotate(name: str, port: int, **_: Any) -> Any:
+        net.names[name].insert(0, net.names[name].pop())
+        return net.getaddrinfo_now(name, port)
+
+    net.names["locks"], net.servers[A].leader = [B, A], ""
+    monkeypatch.setattr(socket, "getaddrinfo", rotate)
+    await connect("locks").get("a")
+    assert len(net.servers[A].dials) == 1
 
 
 @pytest.mark.parametrize("fault", ("frozen", "forgotten", "slow lookup", "no leader"))

@@ -53,6 +53,20 @@ with distlock.Client(sys.argv[1]) as own, own.lock("inherited", wait=20):
     assert run(program, distlock_server, first) == "1 []\n"
 
 
+def test_greenlet_forks_during_the_first_call(distlock_server: str) -> None:
+    program = """
+sys.stderr = open(os.devnull, "w")  # gevent reports the threads that the child has inherited
+gevent.spawn(client.get, "first")
+gevent.sleep(0)
+if not os.fork():
+    signal.alarm(20)
+    print(distlock.Client(sys.argv[1]).get("second").name, flush=True)
+    os._exit(0)
+os.wait()
+"""
+    assert run(program, distlock_server, "import gevent.monkey; gevent.monkey.patch_all()") == "second\n"
+
+
 def test_child_exit_leaves_the_parents_lock(distlock_server: str) -> None:
     program = """
 import gc

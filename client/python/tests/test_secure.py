@@ -92,6 +92,20 @@ def test_tls_mismatch_fails_immediately(members: Tuple[Path, Tuple[str, str]], d
         assert not client.get("orders/1").holders  # the other member responds
 
 
+def test_servers_own_certificate_may_be_the_trusted_one(members: Tuple[Path, Tuple[str, str]]) -> None:
+    here, (_, endpoint) = members
+    with distlock.Client(endpoint, tls=distlock.TLS(str(here / "server.crt")), token_file=str(here / "ci.token")) as client:
+        assert not client.get("orders/1").holders
+
+
+def test_encrypted_key_is_rejected_without_a_prompt(members: Tuple[Path, Tuple[str, str]], tmp_path: Path) -> None:
+    here, key = members[0], tmp_path / "encrypted.key"
+    subprocess.run(["openssl", "pkey", "-in", here / "billing.key", "-aes128", "-passout", "pass:secret", "-out", key], check=True)
+    key.chmod(0o600)
+    with pytest.raises(distlock.InvalidError, match="encrypted.key is encrypted"):
+        distlock.Client(tls=distlock.TLS(str(here / "ca.crt"), str(here / "billing.crt"), str(key)))
+
+
 def test_client_reconnects_while_tls_files_are_missing(members: Tuple[Path, Tuple[str, str]], tmp_path: Path) -> None:
     here, (_, endpoint) = members
     files = [tmp_path / name for name in ("ca.crt", "billing.crt", "billing.key")]

@@ -28,14 +28,14 @@ PATIENCE = 20
 class Proxy(grpc.GenericRpcHandler):
     """Forwards calls to a server, and counts the unary ones. multiplex serves the streams."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, max_calls: int = 1000) -> None:
         self._channel: Any = grpc.insecure_channel(endpoint)
         self.calls: Counter[str] = collections.Counter()
         self.tokens: List[Any] = []  # one for each stream
         self.multiplex: Callable[[Iterator[Any], Any], Iterator[Any]] = self.forward
         self.edit: Callable[[Any, Any], List[Any]] = lambda message, context: [message]  # replaces a response on a stream
         self._pool = concurrent.futures.ThreadPoolExecutor(20)
-        self._server = grpc.server(self._pool, [self])
+        self._server = grpc.server(self._pool, [self], options=[("grpc.max_concurrent_streams", max_calls)])
         self.endpoint = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         self._server.start()
 
@@ -114,6 +114,19 @@ def open_stream(client: distlock.Client) -> None:
         return bool(current and current.is_open)
 
     until(is_open)
+
+
+def test_queued_calls_move_to_a_new_stream(distlock_server: str, other: distlock.Client) -> None:
+    async def program(endpoint: str) -> None:
+        async with distlock.AsyncClient(endpoint) as client:
+            waits = [asyncio.ensure_future(client.lock("queued", ttl=HOUR).acquire()) for _ in range(20)]
+            await client.lease(HOUR)  # opens the stream
+            await asyncio.to_thread(until, lambda: len(other.get("queued").waiters) == 20)
+            for wait in waits:
+                wait.cancel()
+
+    with Proxy(distlock_server, max_calls=8) as proxy, other.lock("queued"):
+        asyncio.run(program(proxy.endpoint))
 
 
 def test_only_some_clients_of_a_process_stream(proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -288,7 +301,7 @@ def test_client_leaves_a_follower_only_for_its_own_leader(advertised: str, tmp_p
                 until(lambda: lock.lost)
 
 
-def test_close_ends_the_streams_threads(distlock_server: str) -> None:
+def test_close_leaves_no_thread(distlock_server: str) -> None:
     with distlock.Client(distlock_server, unary=True) as client:
         client.get("starts the background thread")
     before = set(threading.enumerate())

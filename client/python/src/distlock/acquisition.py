@@ -61,8 +61,7 @@ class Acquisition(Generic[HoldT]):
         """Acquires the locks for a job, however long it takes."""
         if job.cancelled:
             return
-        if self._core.closed:
-            raise ClosedError("the client is closed")
+        self._core.own()
         attempts = Attempts(self._core, self._wanted, self._lease)
         is_short = min(attempts.ttl, attempts.deadline - attempts.sent) < MIN_FAST_PATH_LIMIT
         is_ended = self._lease and self._lease.settle(attempts.sent)

@@ -6,7 +6,7 @@ import math
 from typing import Any, Callable, Deque, Dict, List, Optional, Tuple
 
 from .clock import now
-from .connection import Connection, Headers, Rpc
+from .connection import Connection, Headers, Priority, Rpc
 from .errors import CONNECTION_LOST, NO_RESPONSE, DistlockError, TransientError
 from .eventloop import PatientTimer
 from .proto import v1_pb2 as pb
@@ -33,6 +33,8 @@ METHODS: Dict[type, Tuple[str, Any]] = {
     pb.StatusRequest: ("/distlock.v1.ClusterService/Status", pb.StatusResponse),
     pb.RevokeRequest: ("/distlock.v1.LeaseService/Revoke", pb.RevokeResponse),
 }
+
+_PRIORITIES: Dict[type, Priority] = {pb.KeepAliveRequest: Priority.URGENT, pb.AcquireRequest: Priority.WAITING}
 
 
 def is_cluster_specific(request: Any) -> bool:
@@ -72,6 +74,7 @@ class Call:
     abort: Optional[Callable[["Call"], object]] = None  # tells the transport that the call has ended early
     id = 0  # on its stream
     rpc: Optional[Rpc] = None  # if it is unary
+    request: Any = None  # if it is unary
     next_step: Optional[Callable[[], object]] = None  # set while it is on the fast path
     _event: Optional[asyncio.Event] = None
 
@@ -82,22 +85,21 @@ class Call:
         self.timeout = timeout
         self.sent = now()
 
-    def send_unary(self, request: Any, headers: Headers, on_response: Callable[["Call", Any], object] = lambda call, response: call.finish(response)) -> None:
-        """Sends the call on an HTTP/2 stream of its own. on_response must finish it."""
+    def send_unary(self, request: Any, headers: Headers, on_end: Optional[Callable[["Call", Any, Optional[DistlockError]], object]] = None) -> None:
+        """Sends the call on an HTTP/2 stream of its own. on_end replaces finish."""
         connection, (path, response_type) = self.connection, METHODS[self.kind]
         assert connection is not None
         responses: List[Any] = []
 
         def end(error: Optional[DistlockError]) -> None:
-            if error or not responses:
-                self.finish(None, error or TransientError(CONNECTION_LOST))
-            else:
-                on_response(self, responses[0])
+            if not error and not responses:
+                error = TransientError(CONNECTION_LOST)
+            (on_end or Call.finish)(self, None if error else responses[0], error)
 
         if self.timeout < FOREVER:  # whole seconds compress better, and wait enforces the exact time
             headers = (*headers, ("grpc-timeout", f"{math.ceil(self.timeout)}S"))
-        rpc = self.rpc = Rpc(path, headers, lambda data: responses.append(response_type.FromString(data)), end)
-        self.abort = lambda _: connection.cancel(rpc)
+        rpc = self.rpc = Rpc(path, headers, lambda data: responses.append(response_type.FromString(data)), end, _PRIORITIES.get(self.kind, Priority.NORMAL))
+        rpc.owner, self.request, self.abort = self, request, lambda _: connection.cancel(rpc)
         connection.start(rpc, request.SerializeToString())
 
     def finish(self, response: Any, error: Optional[DistlockError] = None) -> None:

@@ -10,6 +10,7 @@ import asyncio
 import base64
 import collections
 import contextlib
+import enum
 import logging
 import struct
 import urllib.parse
@@ -30,6 +31,8 @@ from .thread import is_background
 WINDOW = 1 << 20  # bytes that the server may send ahead, for each call and in total
 READ_SIZE = 32 << 10  # bytes
 DRAIN_TIMEOUT = 5.0  # seconds for the calls on a connection that accepts no new ones
+MAX_BEGUN = 16  # calls in one iteration of the loop, so that a burst does not delay the responses
+RESERVED_CALLS = 8  # of the server's limit, which waiting calls may not use
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 
 Headers = Sequence[Tuple[str, str]]
@@ -69,14 +72,28 @@ class _HTTP2(h2.connection.H2Connection):
             self._counted = super().open_outbound_streams
         return 0
 
-    def clear_outbound_data_buffer(self) -> None:
-        """Keeps the output, which h2 discards after a GOAWAY."""
+
+class Priority(enum.IntEnum):
+    """The order in which queued calls begin."""
+
+    URGENT = 0  # it keeps locks or the connection alive
+    NORMAL = 1
+    WAITING = 2  # it may wait for a lock
 
 
 class Rpc:
     """One gRPC call. on_end is called once, with None for success, unless the call is canceled."""
 
-    def __init__(self, path: str, headers: Headers, on_message: Callable[[bytes], object], on_end: Callable[[Optional[DistlockError]], object]) -> None:
+    def __init__(
+        self,
+        path: str,
+        headers: Headers,
+        on_message: Callable[[bytes], object],
+        on_end: Callable[[Optional[DistlockError]], object],
+        priority: Priority = Priority.NORMAL,
+    ) -> None:
+        self.owner: object = None
+        self.priority = priority
         self.path = path
         self.headers = headers
         self.on_message = on_message
@@ -105,6 +122,7 @@ class Connection(asyncio.BufferedProtocol):
         self.is_established = False  # the server's settings have arrived
         self.established_at = 0.0
         self.error: Optional[TransientError] = None  # why it accepts no new calls
+        self.is_used_up = False  # the server has accepted some calls, and then sent a GOAWAY
         self.heard = 0.0  # when the handshake or the last response arrived
         self.is_silent = False  # set by the owner, until something arrives
         self._loop = asyncio.get_running_loop()
@@ -114,7 +132,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: Optional[asyncio.Transport] = None
         self._buffer = memoryview(bytearray(READ_SIZE))
         self._greeting = b""  # the first bytes from the server
-        self._queued: OrderedDict[Rpc, None] = collections.OrderedDict()
+        self._queues: List[OrderedDict[Rpc, None]] = [collections.OrderedDict() for _ in Priority]
         self._open: Dict[int, Rpc] = {}
         self._writing: Dict[Rpc, None] = {}  # the open calls with unsent data
         self._is_flush_due = False
@@ -127,9 +145,14 @@ class Connection(asyncio.BufferedProtocol):
         except Exception as e:
             self.close(failed_dial(e))
 
+    @property
+    def queued(self) -> List[Rpc]:
+        """The calls that have not begun."""
+        return [rpc for queue in self._queues for rpc in queue]
+
     def start(self, rpc: Rpc, request: Optional[bytes] = None) -> None:
         """Starts a call with its only request. Without one, the call takes its requests from send."""
-        self._queued[rpc] = None
+        self._queues[rpc.priority][rpc] = None
         if request is not None:
             rpc.has_all_requests = True
             self.send(rpc, request)
@@ -144,7 +167,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def cancel(self, rpc: Rpc) -> None:
         """Ends a call without notifying its owner. It does nothing if the call has ended."""
-        self._queued.pop(rpc, None)
+        self._queues[rpc.priority].pop(rpc, None)
         self._writing.pop(rpc, None)
         if self._open.pop(rpc.id, None):
             with contextlib.suppress(h2.exceptions.ProtocolError):  # the stream or the connection is closed
@@ -153,7 +176,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def interrupt(self, why: str) -> None:
         """Fails all calls except health checks, and stays open."""
-        for rpc in [*self._open.values(), *self._queued]:
+        for rpc in [*self._open.values(), *self.queued]:
             if rpc.path != HEALTH_CHECK:
                 self._end(rpc, TransientError(why, unsent=not rpc.id))
 
@@ -173,14 +196,14 @@ class Connection(asyncio.BufferedProtocol):
         transport, self._transport = self._transport, None
         if transport:
             transport.abort()
-        self._fail([*self._open.values(), *self._queued], self.error)
+        self._fail([*self._open.values(), *self.queued], self.error)
 
     def _fail(self, rpcs: List[Rpc], error: TransientError) -> None:
         for rpc in rpcs:
             self._end(rpc, TransientError(str(error), permanent=error.permanent, unsent=not rpc.id))
 
     def _end(self, rpc: Rpc, error: Optional[DistlockError]) -> None:
-        if rpc in self._queued or rpc.id in self._open:  # the owner of another call may have canceled it
+        if rpc in self._queues[rpc.priority] or rpc.id in self._open:  # the owner of another call may have canceled it
             self.cancel(rpc)
             rpc.on_end(error)
 
@@ -193,17 +216,28 @@ class Connection(asyncio.BufferedProtocol):
 
     def _flush(self) -> None:
         self._is_flush_due = False
-        while self._queued and self.is_established and not self.error and len(self._open) < self._http.remote_settings.max_concurrent_streams:
-            self._begin(next(iter(self._queued)))
+        if self.is_established and any(self._queues):
+            self._begin_queued()
         if self.error and not self._open:
             self.close()
         elif self.error:
-            self._fail(list(self._queued), self.error)
+            self._fail(self.queued, self.error)
         for rpc in list(self._writing):
             self._write(rpc)
         data = self._http.data_to_send()
         if data and self._transport and not self._transport.is_closing():
             self._transport.write(data)
+
+    def _begin_queued(self) -> None:
+        limit, begun = self._http.remote_settings.max_concurrent_streams, 0
+        for priority, queue in zip(Priority, self._queues):
+            room = limit - min(RESERVED_CALLS, limit // 4) if priority is Priority.WAITING else limit
+            while queue and not self.error and len(self._open) < room:
+                if begun == MAX_BEGUN:
+                    self._flush_soon()
+                    return
+                self._begin(next(iter(queue)))
+                begun += 1
 
     def _begin(self, rpc: Rpc) -> None:
         try:
@@ -211,7 +245,7 @@ class Connection(asyncio.BufferedProtocol):
         except h2.exceptions.NoAvailableStreamIDError:
             self.drain()
             return
-        del self._queued[rpc]
+        del self._queues[rpc.priority][rpc]
         self._open[rpc.id] = rpc
         self._http.send_headers(rpc.id, [*self._headers, (":path", rpc.path), ("content-type", "application/grpc"), ("te", "trailers"), *rpc.headers])
         if rpc.unsent:
@@ -267,6 +301,7 @@ class Connection(asyncio.BufferedProtocol):
     def _handle(self, event: Any) -> None:
         kind = type(event)
         if kind is h2.events.ConnectionTerminated:
+            self.is_used_up = event.last_stream_id > 0
             self.drain()
             for rpc in [rpc for rpc in self._open.values() if rpc.id > event.last_stream_id]:
                 self._end(rpc, TransientError(CONNECTION_LOST, unsent=True))

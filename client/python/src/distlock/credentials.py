@@ -32,10 +32,15 @@ class TLS(NamedTuple):
         if (self.cert is None) != (self.key is None):
             raise InvalidError("cert and key must be given together")
         _read_all(self)
+
+        def reject_password() -> str:
+            raise InvalidError(f"{self.key} is encrypted; decrypt it with openssl pkey")
+
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_alpn_protocols(["h2"])
+        context.verify_flags |= _PARTIAL_CHAIN
         ca = self.ca or _default_ca()
-        for file, load in (ca, context.load_verify_locations), (self.cert, lambda cert: context.load_cert_chain(cert, self.key)):
+        for file, load in (ca, context.load_verify_locations), (self.cert, lambda cert: context.load_cert_chain(cert, self.key, reject_password)):
             try:
                 if file:
                     load(file)
@@ -46,6 +51,7 @@ class TLS(NamedTuple):
         return context
 
 
+_PARTIAL_CHAIN = 0x80000  # an intermediate CA or a server's own certificate may be the trusted one; ssl names it from Python 3.10
 _ROOTS_VARIABLE = "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"  # every gRPC program reads it
 
 

@@ -13,7 +13,7 @@ from typing import List, Optional, Sequence, Tuple
 
 from .backoff import DialLimit
 from .clock import now
-from .connection import HEALTH_CHECK, Connection, Rpc
+from .connection import HEALTH_CHECK, Connection, Priority, Rpc
 from .credentials import TLSFiles
 from .errors import CONNECTION_LOST, NO_RESPONSE, TransientError
 from .hosts import Host
@@ -128,7 +128,7 @@ class Endpoint:
                 self.close()
 
         timer = asyncio.get_running_loop().call_later(MAX_PATIENCE, finish)
-        check = Rpc(HEALTH_CHECK, (), lambda _: None, finish)
+        check = Rpc(HEALTH_CHECK, (), lambda _: None, finish, Priority.URGENT)
         connection.start(check, b"")
 
 

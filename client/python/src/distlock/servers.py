@@ -32,6 +32,7 @@ from .eventloop import lag
 from .levels import Need, required_level
 from .liveness import Liveness
 from .proto import v1_pb2 as pb
+from .sharing import SharedRenewals
 from .stream import FIELDS, STREAM_REJECTED, Listener, Stream
 from .thread import spawn
 
@@ -70,6 +71,7 @@ class Servers:
         self._token = TokenFile(token_file) if token_file else None
         self._unary = unary
         self._tasks: Set["asyncio.Task[Any]"] = set()
+        self._shared = SharedRenewals(self._send_renewal, self._tasks)
         self._shut_down = False
         self._heard = -FOREVER  # when any server last responded
         self._warned = False  # about the silence since then
@@ -102,7 +104,7 @@ class Servers:
 
     def is_quiet_since(self, at: float) -> bool:
         """Reports whether nothing has arrived on the current connection since a time."""
-        return self._connection is not None and self._connection.heard < at
+        return self._connection is not None and self._connection.heard <= at
 
     def probe_if_quiet_since(self, at: float) -> None:
         """Sends a health check, unless something has arrived since a time."""
@@ -234,7 +236,11 @@ class Servers:
             call.send_unary(request, self.headers(call.kind), self._finish_unary)
         return call
 
-    def _finish_unary(self, call: Call, response: Any) -> None:
+    def _finish_unary(self, call: Call, response: Any, error: Optional[DistlockError]) -> None:
+        if error:
+            if not self._resend(call, error):
+                call.finish(None, error)
+            return
         cluster = call.cluster
         self._record_response()
         self.endpoints.note_success()
@@ -243,6 +249,18 @@ class Servers:
         call.finish(response)
         if call.connection is self._connection:
             self._move_to_stream(leases_in(response))
+
+    def _resend(self, call: Call, error: DistlockError) -> bool:
+        """Continues an attempt on a new connection, if a proxy has only limited the calls on the old one."""
+        was_turned_away = isinstance(error, TransientError) and error.unsent and call.connection is not None and call.connection.is_used_up
+        if not was_turned_away or call.cluster is not self.cluster or required_level(call.request).level:
+            return False
+        try:
+            call.connection = self.pick()
+            call.send_unary(call.request, self.headers(call.kind), self._finish_unary)
+        except DistlockError:
+            return False
+        return True
 
     def _record_response(self) -> None:
         self._heard, self._warned = now(), False
@@ -325,11 +343,20 @@ class Servers:
         if not probe.error:
             self.observe_cluster(stream.cluster, stream.cluster_id)
             self._stream, self._stream_pause = stream, MIN_STREAM_PAUSE
+            self._take_queued(stream)
             listener.refresh_latest()
         elif isinstance(probe.error, TransientError) and probe.error.leader:
             self._follow(probe.error.leader, is_optional=True)
         await asyncio.sleep(jitter(self._stream_pause))
         self._stream_pause = min(2 * self._stream_pause, MAX_STREAM_PAUSE)
+
+    def _take_queued(self, stream: Stream) -> None:
+        """Moves the calls that are still queued, as after a burst or a failover, to a new stream."""
+        for rpc in stream.connection.queued:
+            call = rpc.owner
+            if isinstance(call, Call) and call.kind in FIELDS and call.cluster is stream.cluster and stream.send(call, call.request):
+                stream.connection.cancel(rpc)
+                call.rpc = None
 
     def _on_message(self, stream: Stream, message: Any) -> None:
         self._record_response()
@@ -344,7 +371,13 @@ class Servers:
     # Retries.
 
     async def renew(self, request: pb.KeepAliveRequest, timeout: float, cluster: Optional[Cluster] = None) -> Any:
-        """Sends a renewal, and repeats it only as long as that needs no pause. The caller paces further attempts."""
+        """Renews one lease or waiting request. The caller paces further attempts."""
+        if self._stream and self._stream.is_open:
+            return await self._send_renewal(request, timeout, cluster)
+        return await self._shared.renew(request, timeout, cluster)
+
+    async def _send_renewal(self, request: pb.KeepAliveRequest, timeout: float, cluster: Optional[Cluster]) -> Any:
+        """Sends a renewal, and repeats it only as long as that needs no pause."""
         endpoints, retries = self.endpoints, 0
         while True:
             sent = self.send(request, timeout, cluster)

@@ -12,7 +12,8 @@ import asyncio
 from typing import Any, Callable, Dict, Optional, Protocol
 
 from .calls import FOREVER, Call, Cluster
-from .connection import Connection, Headers, Rpc
+from .clock import now
+from .connection import Connection, Headers, Priority, Rpc
 from .errors import CONNECTION_LOST, DistlockError, TransientError, from_failure
 from .proto import stream_pb2, v1_pb2 as pb
 
@@ -64,7 +65,7 @@ class Stream:
         self.silent_since = FOREVER  # when the first operation that cannot wait was sent after the last message
         self._batch = bytearray()  # encoded messages; concatenating them merges their operations
         self._batched = 0  # the number of those operations
-        self._rpc = Rpc("/distlock.v1.StreamService/Multiplex", headers, self._receive, self._on_end)
+        self._rpc = Rpc("/distlock.v1.StreamService/Multiplex", headers, self._receive, self._on_end, Priority.URGENT)
         connection.start(self._rpc)
 
     def send(self, call: Call, request: Any) -> bool:
@@ -78,8 +79,8 @@ class Stream:
         if len(data) > MAX_OPERATION:
             return False
         self._pending[id], call.id, call.abort = call, id, self._abort
-        if call.kind is not pb.AcquireRequest and call.sent < self.silent_since:
-            self.silent_since = call.sent
+        if call.kind is not pb.AcquireRequest and self.silent_since == FOREVER:
+            self.silent_since = now()
         self._enqueue(data)
         return True
 

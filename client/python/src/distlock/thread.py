@@ -31,12 +31,14 @@ def check_greenlets() -> None:
 def loop() -> asyncio.AbstractEventLoop:
     """Returns the background thread's event loop, and starts the thread on first use."""
     global _loop
-    if _loop is None:
-        with _lock:
+    while _loop is None:
+        lock = _lock
+        with lock:
             if _loop is None:
                 new_loop = Loop()
                 threading.Thread(target=new_loop.run_forever, name="distlock", daemon=True).start()
-                _loop = _loop or new_loop  # a signal handler may have set it first
+                if lock is _lock:  # otherwise another greenlet has forked meanwhile, and this is the child
+                    _loop = _loop or new_loop  # a signal handler may have set it first
     return _loop
 
 
