@@ -269,12 +269,13 @@ async def test_waits_follow_a_switch(net: Network) -> None:
 
 
 @virtual
-async def test_success_gives_each_endpoint_a_new_turn(net: Network) -> None:
+async def test_success_gives_each_endpoint_a_new_turn(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     client = connect(A, B)
     net.servers[A].leader = ""
     lock = await client.lock("a", ttl=TTL).acquire()
     await asyncio.sleep(1)
-    net.servers[A].leader, net.servers[B].leader = None, ""
+    net.servers[A].leader = None
+    monkeypatch.setattr(net.servers[B], "respond", lambda link, id, *_: link.fail(id, 14, "STOPPING", {}))
     await asyncio.sleep(1.03)
     assert lock.remaining > 4.9
 
