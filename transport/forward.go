@@ -55,9 +55,10 @@ func newForwarder(cluster Cluster, m Manager, gate *gate, stopping context.Conte
 // Forwarded calls are split into lanes, each with its own connection to the leader, so that
 // calls waiting for a lock cannot exhaust the connection that renewals need.
 const (
-	laneRenew = iota // renewals and releases
-	laneCall         // other calls that return immediately
-	laneWait         // acquisitions that may wait, and the calls that renew or abandon them
+	laneRenew  = iota // renewals and releases
+	laneCall          // other calls that return immediately
+	laneWait          // acquisitions that may wait, and the calls that renew or abandon them
+	laneStream        // relayed streams
 	lanes
 )
 

@@ -36,20 +36,37 @@ type streamService struct {
 	cfg     *Config
 	work    workers
 	cluster *clusterID
+	forward *forwarder
 }
 
 type multiplexStream = grpc.BidiStreamingServer[pb.MultiplexRequest, pb.MultiplexResponse]
 
-// Multiplex serves many operations on one stream. The calling goroutine writes and a second one
-// reads; both exit with the call. They communicate through the manager's port, so operations do
-// not need their own goroutines.
-func (s *streamService) Multiplex(stream multiplexStream) (err error) {
-	call := callOf(stream.Context())
-	ctx, stop := call.caller.monitor(stream.Context(), func(*caller) error { return nil })
+// Multiplex serves many operations on one stream, or relays it to the leader.
+func (s *streamService) Multiplex(stream multiplexStream) error {
+	ctx, stop := callerOf(stream.Context()).monitor(stream.Context(), func(*caller) error { return nil })
 	defer stop()
-	nth := int(call.conn.streams.Add(1))
-	defer call.conn.streams.Add(-1)
-	port := s.cfg.Manager.NewPort(max(maxStreamOperations/nth, minStreamOperations), call.conn.share)
+	if isRelayed, err := s.forward.relay(ctx, stream); isRelayed {
+		return err
+	}
+	return s.serve(ctx, stream)
+}
+
+// newPort returns the port for a stream, and a function to call when the stream ends.
+func (s *streamService) newPort(c *conn) (_ *lease.Port, leave func()) {
+	if c.peer { // each relayed stream stands for a client connection
+		return s.cfg.Manager.NewPort(maxStreamOperations, lease.NewShare(maxConnWaits, maxConnOperations)), func() {}
+	}
+	nth := int(c.streams.Add(1))
+	return s.cfg.Manager.NewPort(max(maxStreamOperations/nth, minStreamOperations), c.share), func() { c.streams.Add(-1) }
+}
+
+// serve executes a stream's operations. The calling goroutine writes and a second one reads; both
+// exit with the call. They communicate through the manager's port, so operations do not need their
+// own goroutines.
+func (s *streamService) serve(ctx context.Context, stream multiplexStream) (err error) {
+	call := callOf(ctx)
+	port, leave := s.newPort(call.conn)
+	defer leave()
 	defer func() {
 		mayReconnect := call.ctx.Err() != nil && !call.conn.clientCanceled()
 		if rejected, ok := errors.AsType[*auth.AuthError](err); ok {

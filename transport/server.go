@@ -230,7 +230,7 @@ func (s *Server) newGRPC(overrides ...grpc.ServerOption) *grpc.Server {
 	g.RegisterService(withEnvelopes(&pb.LeaseService_ServiceDesc), &leaseService{executor: e, cluster: s.cluster})
 	g.RegisterService(withEnvelopes(&pb.ClusterService_ServiceDesc), &clusterService{cfg: cfg, work: s.work, forward: s.forward})
 	g.RegisterService(withEnvelopes(&original.Distlock_ServiceDesc), &originalService{executor: e})
-	g.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: cfg, work: newWorkers(cfg.Workers), cluster: s.cluster})
+	g.RegisterService(&pb.StreamService_ServiceDesc, &streamService{cfg: cfg, work: newWorkers(cfg.Workers), cluster: s.cluster, forward: s.forward})
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
 	return g

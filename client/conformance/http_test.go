@@ -16,6 +16,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/distlock/distlock/internal/gateway"
 )
 
 // election is how long members reject HTTP calls after a failover. After that both serve them,
@@ -32,6 +34,9 @@ func (h *faultyServer) proxyHTTP(transport http.RoundTripper, w http.ResponseWri
 	case electing:
 		h.traffic.request(kind)
 		writeFailure(w, http.StatusServiceUnavailable, codes.Unavailable, "NOT_LEADER")
+		return
+	case r.URL.Path == gateway.SocketPath:
+		h.proxySocket(w, r, ends)
 		return
 	case !h.admit(kind):
 		writeFailure(w, http.StatusServiceUnavailable, codes.Unavailable, "STOPPING")

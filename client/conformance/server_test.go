@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -37,6 +38,7 @@ type faultyServer struct {
 	direct  *grpc.ClientConn // bypasses the faults
 	members []string         // the endpoints' real addresses, behind the faulty network
 	net     *nettest.Faulty
+	fronts  []string // with -nginx, its address for each member
 
 	t       testing.TB
 	on      nettest.Network
@@ -112,6 +114,9 @@ func start(t testing.TB, on nettest.Network, members int) *faultyServer {
 		t.Cleanup(member.Stop)
 	}
 	h.net = on.Faulty(t, h.members...)
+	if *nginx != "" {
+		h.fronts = h.startNginx()
+	}
 	return h
 }
 
@@ -169,7 +174,12 @@ func listen(t testing.TB, on nettest.Network) net.Listener {
 }
 
 // endpoint returns the address at which the client under test reaches a member.
-func (h *faultyServer) endpoint(member int) string { return h.net.Address(h.members[member]) }
+func (h *faultyServer) endpoint(member int) string {
+	if h.fronts != nil {
+		return h.fronts[member]
+	}
+	return h.net.Address(h.members[member])
+}
 
 // do injects a fault, or removes all faults.
 func (h *faultyServer) do(harm string, args ...string) (err error) {
@@ -287,6 +297,19 @@ func (h *faultyServer) proxy(member int, in grpc.ServerStream) error {
 		h.traffic.request(snake(path.Base(method)))
 		return refusal(codes.Unavailable, "NOT_LEADER", leader)
 	}
+	return h.forward(method, in, ends)
+}
+
+// clientSide is the client's end of a call that is being proxied.
+type clientSide interface {
+	Context() context.Context
+	RecvMsg(any) error
+	SendMsg(any) error
+	SetTrailer(metadata.MD)
+}
+
+// forward passes a call on to the server, with the scenario's faults. It resets the call after ends, unless that is 0.
+func (h *faultyServer) forward(method string, in clientSide, ends time.Duration) error {
 	ctx, cancel := context.WithCancel(in.Context())
 	defer cancel()
 	if ends > 0 {
@@ -325,7 +348,7 @@ var errRequestsDone = errors.New("the client has finished sending")
 // call is a unary call or a stream that is being proxied.
 type call struct {
 	*faultyServer
-	in   grpc.ServerStream
+	in   clientSide
 	out  grpc.ClientStream
 	kind string // the operation name of a unary call; "" for a stream
 

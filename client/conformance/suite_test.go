@@ -28,6 +28,7 @@ var (
 	program  = flag.String("program", "", "command line of the client under test (default: the Go client)")
 	without  = flag.String("without", "fork", "skip the scenarios that need these comma-separated features: cancel, endpoints, fork, jump, silence")
 	overHTTP = flag.Bool("http", false, "the program uses the HTTP API, and gets a URL as its endpoint")
+	nginx    = flag.String("nginx", "", "with -http, put nginx in front of each member: upgrade passes WebSockets on, and plain does not")
 )
 
 // maxSharing is how many cases run in one program at a time. They must be able to renew their
@@ -198,7 +199,7 @@ func (c testCase) condition(text string) (bool, error) {
 	case "stream":
 		return c.transport == "stream", nil
 	case "probes": // the client may send renewals to test a new stream and to move its leases there
-		return *program != "" && !*overHTTP, nil
+		return *program != "", nil
 	case "cancel", "endpoints", "fork", "jump", "silence":
 		return supports(text), nil
 	}

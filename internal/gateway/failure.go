@@ -36,6 +36,9 @@ func errorStatuses() []int {
 
 // failureOf converts an error to the API's Failure message, which streams use too.
 func failureOf(err error) *pb.Failure {
+	if own, ok := errors.AsType[*FieldError](err); ok {
+		return invalidFailure(own)
+	}
 	if errors.Is(err, context.Canceled) {
 		err = status.FromContextError(err).Err()
 	}

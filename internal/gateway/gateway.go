@@ -8,7 +8,8 @@
 // A request arrives at a Port, passes the browser checks of Own, and reaches api,
 // which decodes it (Unmarshal, fromQuery), makes the gRPC call on the connection's
 // link, and encodes the response (Marshal) or the error (Fail). A bufferLimiter limits
-// how many large bodies are buffered concurrently.
+// how many large bodies are buffered concurrently. A socket does the same for each
+// message of a WebSocket.
 //
 // Paths come from the annotations in the .proto files and message formats from the
 // descriptors, so a new unary method needs no code here. grpc-gateway would provide
@@ -105,6 +106,10 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.URL.Path == "/openapi.json":
 		Page(func(w http.ResponseWriter, _ *http.Request) { write(w, http.StatusOK, document()) })(w, r)
+	case r.URL.Path == SocketPath:
+		if err := a.openSocket(w, r); err != nil {
+			Fail(w, err)
+		}
 	case m == nil:
 		reject(w, http.StatusNotFound, "path", "%.100q is not an API method; see /openapi.json for the list", r.URL.Path)
 	case r.Method != m.verb:

@@ -62,94 +62,94 @@ const maxIntBits = 53
 
 // Marshal returns a message's JSON, with invisible characters escaped.
 func Marshal(m proto.Message) []byte {
-	w := writer{}
-	w.out.Grow(proto.Size(m) * 5 / 4) // a good estimate for long lists, where it matters
-	w.text = json.NewEncoder(&w.out)
-	w.text.SetEscapeHTML(false)
-	w.message(m.ProtoReflect())
-	return escape.JSON(w.out.Bytes())
+	const typicalSize = 512
+	return escape.JSON(appendMessage(make([]byte, 0, typicalSize), m.ProtoReflect()))
 }
 
-type writer struct {
-	out  bytes.Buffer
-	text *json.Encoder // writes to out
-}
-
-func (w *writer) string(s string) {
-	w.text.Encode(s)                // encoding a string to a buffer cannot fail
-	w.out.Truncate(w.out.Len() - 1) // drop the trailing newline
-}
-
-// separate writes the comma before any item of a list or object but the first.
-func (w *writer) separate() {
-	if last := w.out.Bytes()[w.out.Len()-1]; last != '{' && last != '[' {
-		w.out.WriteByte(',')
-	}
-}
-
-// key starts a member of an object.
-func (w *writer) key(name string) {
-	w.separate()
-	w.string(name)
-	w.out.WriteByte(':')
-}
-
-func (w *writer) message(m protoreflect.Message) {
-	w.out.WriteByte('{')
-	fields := m.Descriptor().Fields()
-	for i := range fields.Len() {
-		f := fields.Get(i)
-		v := m.Get(f)
-		if f.Message() != nil && !f.IsList() && !f.IsMap() {
-			if d, ok := v.Message().Interface().(*durationpb.Duration); !m.Has(f) || ok && d.AsDuration() == 0 {
-				continue
-			}
+func appendMessage(out []byte, m protoreflect.Message) []byte {
+	out = append(out, '{')
+	for _, f := range layoutOf(m.Descriptor()).fields {
+		if f.form >= formMessage && !f.isList && !f.isMap && !isPresent(m, f) {
+			continue
 		}
-		w.key(f.JSONName())
-		switch {
-		case f.IsMap():
-			var keys []string
-			for key := range v.Map().Range {
-				keys = append(keys, key.String())
+		out = append(separate(out), f.key...)
+		switch v := m.Get(f.descriptor); {
+		case f.isMap:
+			out = appendMap(out, f, v.Map())
+		case f.isList:
+			out = append(out, '[')
+			for i, list := 0, v.List(); i < list.Len(); i++ {
+				out = appendValue(separate(out), f, list.Get(i))
 			}
-			slices.Sort(keys)
-			w.out.WriteByte('{')
-			for _, key := range keys {
-				w.key(key)
-				w.value(f.MapValue(), v.Map().Get(protoreflect.ValueOfString(key).MapKey()))
-			}
-			w.out.WriteByte('}')
-		case f.IsList():
-			w.out.WriteByte('[')
-			for i := range v.List().Len() {
-				w.separate()
-				w.value(f, v.List().Get(i))
-			}
-			w.out.WriteByte(']')
+			out = append(out, ']')
 		default:
-			w.value(f, v)
+			out = appendValue(out, f, v)
 		}
 	}
-	w.out.WriteByte('}')
+	return append(out, '}')
 }
 
-func (w *writer) value(f protoreflect.FieldDescriptor, v protoreflect.Value) {
-	switch {
-	case isID(f):
-		w.string(v.String())
-	case f.Enum() != nil:
-		w.string(enumName(f.Enum(), v.Enum()))
-	case isDuration(f):
-		w.string(v.Message().Interface().(*durationpb.Duration).AsDuration().String())
-	case isTime(f):
-		w.string(v.Message().Interface().(*timestamppb.Timestamp).AsTime().Format(time.RFC3339Nano))
-	case f.Message() != nil:
-		w.message(v.Message())
-	case f.Kind() == protoreflect.StringKind:
-		w.string(v.String())
-	default: // a number, true or false
-		w.out.WriteString(v.String())
+// isPresent reports whether a field that holds a message is set. A zero duration is not.
+func isPresent(m protoreflect.Message, f *field) bool {
+	return m.Has(f.descriptor) && (f.form != formDuration || durationIn(m.Get(f.descriptor)) != 0)
+}
+
+func durationIn(v protoreflect.Value) time.Duration {
+	return v.Message().Interface().(*durationpb.Duration).AsDuration()
+}
+
+// separate appends the comma before any item of a list or object but the first.
+func separate(out []byte) []byte {
+	if last := out[len(out)-1]; last != '{' && last != '[' {
+		return append(out, ',')
 	}
+	return out
+}
+
+func appendMap(out []byte, f *field, entries protoreflect.Map) []byte {
+	var keys []string
+	for key := range entries.Range {
+		keys = append(keys, key.String())
+	}
+	slices.Sort(keys)
+	out = append(out, '{')
+	for _, key := range keys {
+		out = append(appendString(separate(out), key), ':')
+		out = appendValue(out, f, entries.Get(protoreflect.ValueOfString(key).MapKey()))
+	}
+	return append(out, '}')
+}
+
+func appendValue(out []byte, f *field, v protoreflect.Value) []byte {
+	switch f.form {
+	case formID:
+		return append(strconv.AppendUint(append(out, '"'), v.Uint(), 10), '"')
+	case formUnsigned:
+		return strconv.AppendUint(out, v.Uint(), 10)
+	case formString:
+		return appendString(out, v.String())
+	case formEnum:
+		return appendString(out, f.enumName(v.Enum()))
+	case formDuration:
+		return appendString(out, durationIn(v).String())
+	case formTime:
+		return append(v.Message().Interface().(*timestamppb.Timestamp).AsTime().AppendFormat(append(out, '"'), time.RFC3339Nano), '"')
+	case formMessage:
+		return appendMessage(out, v.Message())
+	}
+	return append(out, v.String()...) // another number, true or false
+}
+
+func appendString(out []byte, s string) []byte {
+	needsEscape := func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }
+	if !strings.ContainsFunc(s, needsEscape) {
+		return append(append(append(out, '"'), s...), '"')
+	}
+	buffer := bytes.NewBuffer(out)
+	encoder := json.NewEncoder(buffer)
+	encoder.SetEscapeHTML(false)
+	encoder.Encode(s) // encoding a string to a buffer cannot fail
+	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n"))
 }
 
 // FieldError reports an invalid request field, by its API name, and what is wrong with it.
@@ -169,8 +169,7 @@ func Unmarshal(ctx context.Context, data []byte, m proto.Message) error {
 	if !utf8.Valid(data) {                          // encoding/json would silently substitute U+FFFD
 		return fieldErrorf("request", "must be valid UTF-8")
 	}
-	r := reader{json.NewDecoder(bytes.NewReader(data)), ctx, data}
-	r.UseNumber()
+	r := reader{tokensOf(data), ctx, data}
 	err := r.message("request", m.ProtoReflect())
 	if err == nil {
 		if _, end := r.Token(); !errors.Is(end, io.EOF) {
@@ -181,9 +180,9 @@ func Unmarshal(ctx context.Context, data []byte, m proto.Message) error {
 }
 
 type reader struct {
-	*json.Decoder
+	tokens
 	ctx context.Context
-	all []byte // the decoder's entire input
+	all []byte // the entire input
 }
 
 // token reads the next token. It examines no other part of the request, so that decoding takes
@@ -253,40 +252,48 @@ func (r reader) items(field string, begin json.Delim, what string, item func() e
 	return err
 }
 
-// object reads an object's members, and rejects duplicate keys.
+// object reads an object's members.
 func (r reader) object(field string, member func(key string) error) error {
-	seen := make(map[string]bool)
 	return r.items(field, '{', "an object", func() error {
 		t, err := r.token(field)
 		if err != nil {
 			return err
 		}
-		key := t.(string)
-		if seen[key] {
-			return fieldErrorf(field, "duplicate key %.100q", key)
-		}
-		seen[key] = true
-		return member(key)
+		return member(t.(string))
 	})
 }
 
+func duplicateKey(field, key string) error { return fieldErrorf(field, "duplicate key %.100q", key) }
+
 func (r reader) message(field string, m protoreflect.Message) error {
+	seen := make([]bool, m.Descriptor().Fields().Len())
 	return r.object(field, func(key string) error {
 		f, err := fieldOf(m.Descriptor(), key)
 		if err != nil {
 			return err
 		}
+		if seen[f.Index()] {
+			return duplicateKey(field, key)
+		}
+		seen[f.Index()] = true
 		name := string(f.Name())
 		if null, err := r.skipNull(name); null || err != nil {
 			return err
+		}
+		if choice := f.ContainingOneof(); choice != nil && m.WhichOneof(choice) != nil {
+			return fieldErrorf(name, "cannot be combined with %s", m.WhichOneof(choice).JSONName())
 		}
 		switch {
 		case f.IsMap():
 			to := m.Mutable(f).Map()
 			return r.object(name, func(key string) error {
+				mapKey := protoreflect.ValueOfString(key).MapKey()
+				if to.Has(mapKey) {
+					return duplicateKey(name, key)
+				}
 				v, err := r.value(name, f.MapValue(), to.NewValue())
 				if err == nil {
-					to.Set(protoreflect.ValueOfString(key).MapKey(), v)
+					to.Set(mapKey, v)
 				}
 				return err
 			})

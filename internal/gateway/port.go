@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"path"
@@ -26,6 +27,8 @@ type Port struct {
 	links  sync.Map       // net.Conn to *link
 	open   sync.WaitGroup // connections
 	busy   atomic.Int64   // requests in progress
+
+	sockets atomic.Int64
 }
 
 // Dial returns a connection to the gRPC server for a client with the given address and TLS state.
@@ -43,17 +46,23 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			p.busy.Add(1)
 			defer p.busy.Add(-1)
+			defer p.closeIfHijacked(r)
 			pages.ServeHTTP(w, r)
 		}),
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: complaints,
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: idleTimeout, ErrorLog: complaints,
 		MaxHeaderBytes: 12 << 10, // to which net/http adds 4 KiB
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			p.open.Add(1)
-			k := &link{port: p, from: c.RemoteAddr(), accepted: accepted(c)}
+			k := &link{port: p, from: c.RemoteAddr(), client: c, accepted: accepted(c)}
 			p.links.Store(c, k)
 			return context.WithValue(ctx, linkKey{}, k)
 		},
 		ConnState: func(c net.Conn, state http.ConnState) {
+			if state == http.StateHijacked { // net/http reports no further state
+				k, _ := p.links.Load(c)
+				k.(*link).isHijacked.Store(true)
+				return
+			}
 			if state != http.StateClosed {
 				reportBusy(c, state == http.StateActive)
 				return
@@ -63,13 +72,26 @@ func NewPort(pages http.Handler, dial Dial, secure func() *tls.Config, failed fu
 					failed(c.RemoteAddr(), err)
 				}
 			}
-			if k, ok := p.links.LoadAndDelete(c); ok {
-				k.(*link).close()
-				p.open.Done()
-			}
+			p.forget(c)
 		},
 	}
 	return p
+}
+
+// forget cleans up after a client connection that has closed.
+func (p *Port) forget(c net.Conn) {
+	if k, ok := p.links.LoadAndDelete(c); ok {
+		k.(*link).close()
+		p.open.Done()
+	}
+}
+
+// closeIfHijacked closes the connection of a request whose handler has taken it over.
+func (p *Port) closeIfHijacked(r *http.Request) {
+	if k := r.Context().Value(linkKey{}).(*link); k.isHijacked.Load() {
+		k.accepted.Close()
+		p.forget(k.client)
+	}
 }
 
 // reportBusy tells the listener whether a connection is busy, if the listener tracks that. A
@@ -91,16 +113,39 @@ func accepted(c net.Conn) net.Conn {
 // beginWait asks the listener to admit a long-lived call on a request's connection, if the listener
 // limits those. If there is no room, noRoom explains the limit. Call end in either case.
 func beginWait(r *http.Request) (end func(), noRoom string) {
-	limited, ok := r.Context().Value(linkKey{}).(*link).accepted.(interface{ BeginWait() (func(), int) })
-	if !ok {
-		return func() {}, ""
-	}
-	end, limit := limited.BeginWait()
+	end, limit := r.Context().Value(linkKey{}).(*link).beginWait()
 	if end != nil {
 		return end, ""
 	}
 	return func() {}, fmt.Sprintf("the server has reached its limit of %d HTTP connections for waits and watches; "+
 		"wait for fewer locks at once, or raise the server's open file limit (ulimit -n) and --max-connections", limit)
+}
+
+// beginSocket is beginWait for a WebSocket. Sockets leave a third of the room to other waits, because clients can do without one.
+func beginSocket(r *http.Request) (end func(), noRoom string) {
+	k := r.Context().Value(linkKey{}).(*link)
+	endWait, limit := k.beginWait()
+	limit -= limit / 3
+	isOverLimit := k.port.sockets.Add(1) > int64(limit)
+	end = func() {
+		k.port.sockets.Add(-1)
+		if endWait != nil {
+			endWait()
+		}
+	}
+	if endWait == nil || isOverLimit {
+		noRoom = fmt.Sprintf("the server has no room for a WebSocket, and allows at most %d; "+
+			"send ordinary requests, or raise the server's open file limit (ulimit -n) and --max-connections", limit)
+	}
+	return end, noRoom
+}
+
+// beginWait returns a nil end if there is no room.
+func (k *link) beginWait() (end func(), limit int) {
+	if limited, ok := k.accepted.(interface{ BeginWait() (func(), int) }); ok {
+		return limited.BeginWait()
+	}
+	return func() {}, math.MaxInt
 }
 
 // Serve accepts connections until Stop.
@@ -129,6 +174,9 @@ func (p *Port) Stop(ctx context.Context) {
 	if p.server.Shutdown(ctx) != nil {
 		p.server.Close()
 	}
+	for _, k := range p.links.Range { // net/http does not close WebSockets
+		k.(*link).accepted.Close()
+	}
 	p.open.Wait()
 }
 
@@ -136,7 +184,10 @@ func (p *Port) Stop(ctx context.Context) {
 type link struct {
 	port     *Port
 	from     net.Addr
-	accepted net.Conn
+	client   net.Conn // as net/http knows it
+	accepted net.Conn // below TLS
+
+	isHijacked atomic.Bool
 
 	mu     sync.Mutex
 	conn   *grpc.ClientConn // nil before the first call

@@ -9,18 +9,20 @@ type fileBudget struct {
 	http        int // HTTP client connections
 }
 
-// newFileBudget divides the process's open file limit, which Go raises to the hard limit at
-// startup. If http is set, HTTP gets a fraction of the client connections, but no more than the
-// same fraction of maxConnections, unless that is 0.
-func newFileBudget(http bool, maxConnections int) fileBudget {
-	f := splitFileLimit(openFileLimit())
-	if http {
-		f.http = min(max(f.connections/8, 4), (f.connections+1)/2)
-		f.connections = max(f.connections-f.http, 1)
-		if maxConnections > 0 {
-			f.http = min(f.http, max(maxConnections/8, 4))
-		}
+// newFileBudget divides an open file limit, which Go raises to the hard limit at
+// startup. If http is set, HTTP gets an eighth of the client connections. With maxConnections, it
+// also gets those that gRPC does not need, but no more than gRPC.
+func newFileBudget(limit int, http bool, maxConnections int) fileBudget {
+	f := splitFileLimit(limit)
+	if !http {
+		return f
 	}
+	all := f.connections
+	f.http = min(max(all/8, 4), (all+1)/2)
+	if maxConnections > 0 {
+		f.http = min(max(f.http, all-maxConnections), max(maxConnections, 4))
+	}
+	f.connections = max(all-f.http, 1)
 	return f
 }
 

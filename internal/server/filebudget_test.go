@@ -21,3 +21,11 @@ func TestSplitFileLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestHTTPGetsWhatGRPCDoesNotNeed(t *testing.T) {
+	for maxConnections, want := range map[int][2]int{0: {2688, 384}, 100: {2972, 100}, 1536: {1536, 1536}, 2000: {2000, 1072}, 3000: {2688, 384}} {
+		if got := newFileBudget(4096, true, maxConnections); [2]int{got.connections, got.http} != want {
+			t.Errorf("at most %d connections: %+v, want %v for gRPC and HTTP", maxConnections, got, want)
+		}
+	}
+}

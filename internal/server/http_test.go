@@ -21,7 +21,7 @@ import (
 // TestHTTPConnectionLimit checks that the limit derives from MaxConnections and appears in usage.
 func TestHTTPConnectionLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := rig.Start(t, rig.WithHTTP, func(c *server.Config) { c.MaxConnections = 64 })
+		r := rig.Start(t, rig.WithHTTP, func(c *server.Config) { c.MaxConnections = 8 })
 		if list := r.Usage(); !slices.Contains(list, metrics.Limit{Of: "HTTP connections", Used: 0, Most: 8}) {
 			t.Errorf("%+v", list)
 		}

@@ -108,7 +108,7 @@ func prepare(cfg Config) (*Server, []error) {
 	if errs := cfg.normalize(); errs != nil {
 		return nil, errs
 	}
-	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), budget: newFileBudget(cfg.HTTPAddress != "", cfg.MaxConnections)}
+	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), budget: newFileBudget(openFileLimit(), cfg.HTTPAddress != "", cfg.MaxConnections)}
 	s.groups = lease.NewGroups(cfg.MetricsGroups)
 	var errs []error
 	if available := s.budget.connections; cfg.MaxConnections > available {

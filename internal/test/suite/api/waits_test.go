@@ -18,7 +18,7 @@ import (
 )
 
 // withEightHTTPConnections leaves six connections for waits and watches.
-func withEightHTTPConnections(c *server.Config) { rig.WithHTTP(c); c.MaxConnections = 64 }
+func withEightHTTPConnections(c *server.Config) { rig.WithHTTP(c); c.MaxConnections = 8 }
 
 // httpCall is a request on a keep-alive connection of its own.
 type httpCall struct {

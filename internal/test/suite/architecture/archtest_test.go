@@ -119,7 +119,7 @@ var allowedTestImports = map[string][]string{
 	"internal/gateway":   {"internal/bound"},
 	"internal/mcpserver": {"client/clienttest"},
 	"client/clienttest":  {},
-	"client/conformance": {"client", "internal/test/kit/nettest", "internal/server", "proto/distlock/v1"},
+	"client/conformance": {"client", "internal/gateway", "internal/test/kit/nettest", "internal/server", "proto/distlock/v1"},
 	"transport":          {"internal/server", "internal/test/kit/http2test", "client"},
 	"internal/replica":   {"internal/test/kit/porttest", "fence"},
 	"internal/server":    {"client"},
