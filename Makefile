@@ -206,7 +206,7 @@ java-integration: build ## test ShedLock, Spring, the JDBC guard, docs/java.md a
 
 .PHONY: conformance
 conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks, and HTTP=1 selects the HTTP API (see client/conformance/README.md)
-	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http))
+	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http -nginx "$(NGINX)"))
 
 ##@ Integration with third-party tools
 

@@ -5,6 +5,7 @@ go 1.26.0
 require github.com/distlock/distlock v0.0.0
 
 require (
+	github.com/coder/websocket v1.8.17 // indirect
 	github.com/go-sql-driver/mysql v1.10.1 // indirect
 	github.com/jackc/pgx/v5 v5.12.0 // indirect
 	github.com/jinzhu/inflection v1.0.0 // indirect
