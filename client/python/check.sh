@@ -11,7 +11,7 @@ test -x "$tools/build/bin/mypy" || {
 	python3 -m venv "$tools/build"
 	"$tools/build/bin/pip" install -q --no-compile build mypy types-grpcio types-protobuf pytest
 }
-"$tools/build/bin/pip" install -q --no-compile h2 freezegun # for their types
+"$tools/build/bin/pip" install -q --no-compile h2 ruff
 rm -rf build dist
 # Build with the oldest setuptools that pyproject.toml allows, which must not report a deprecation.
 # internal/test/suite/dependency builds with the current one.
@@ -43,6 +43,7 @@ pip() { "$tools/build/bin/pip" --python "$tools/current" "$@"; }
 pip uninstall -qq -y distlock-py # every build has the same version
 pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet freezegun gevent pydantic redis
 (
+	"$tools/build/bin/ruff" check -q --no-cache src tests
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
 	suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"
 	suite asyncio fork "$tools/current/bin/python" "$PWD/tests/program_async.py"

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import gc
 import socket
 import types
 from typing import Any, Awaitable, Callable, Iterator, List
@@ -109,6 +110,35 @@ async def test_wait_leaves_a_draining_connection(net: Network) -> None:
     with pytest.raises(distlock.NotAcquiredError):
         await connect(A).lock("a", wait=20).acquire()
     assert [at for at, method, _ in server.requests if method == "Acquire"][1] < 6
+
+
+@virtual
+async def test_server_that_only_turns_calls_away_gets_pauses(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    flush = Link.flush
+    monkeypatch.setattr(Link, "flush", lambda link: flush(link, hyperframe.frame.GoAwayFrame(last_stream_id=2**31 - 1).serialize()))
+    with pytest.raises(distlock.UnavailableError):
+        await connect(A).get("a")
+    assert len(net.servers[A].dials) < 50
+
+
+@virtual
+async def test_renewal_leaves_a_draining_connection(net: Network) -> None:
+    lock = await connect(A).lock("a", ttl=TTL).acquire()
+    net.servers[A].delay = 60
+    await asyncio.sleep(2.1)
+    net.servers[A].delay = 0.001
+    net.servers[A].links[0].flush(hyperframe.frame.GoAwayFrame(last_stream_id=99).serialize())
+    await asyncio.sleep(0.6)
+    assert lock.remaining > 4
+
+
+@virtual
+async def test_dropped_client_disconnects(net: Network) -> None:
+    await distlock.AsyncClient(f"{A}:1").get("a")
+    await asyncio.sleep(1)
+    gc.collect()
+    await asyncio.sleep(1)
+    assert net.servers[A].links[0].is_closed
 
 
 @virtual

@@ -6,6 +6,7 @@ import pathlib
 import subprocess
 import sys
 from typing import Any, List
+from unittest import mock
 
 import pytest
 
@@ -16,7 +17,8 @@ from distlock import eventloop
 def run(program: str, endpoint: str, first: str = "") -> str:
     """Returns a program's output. It must print no warning."""
     code = f"{first}\nimport os, signal, sys, time, distlock\nclient, other = distlock.Client(sys.argv[1]), distlock.Client(sys.argv[1])\n{program}"
-    result = subprocess.run([sys.executable, "-W", "ignore::DeprecationWarning", "-W", "ignore:::__main__", "-c", code, endpoint], capture_output=True, text=True, timeout=60)
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-W", "ignore:::__main__", "-c", code, endpoint]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert (result.returncode, result.stderr) == (0, "")
     return result.stdout
 
@@ -117,8 +119,8 @@ def test_headers_are_not_logged(distlock_server: str, tmp_path: pathlib.Path, ca
 
 def test_callbacks_run_without_polling() -> None:
     """Each poll releases the GIL. But a chain of callbacks must not starve the network."""
-    loop, polls = eventloop.Loop(), []
-    setattr(loop, "_select", lambda timeout: polls.append(timeout) or [])  # type: ignore[func-returns-value]
+    loop = eventloop.Loop()
+    select = loop._select = mock.Mock(return_value=[])
 
     async def work() -> None:
         for _ in range(2 * eventloop.MAX_SKIPPED_POLLS + 2):
@@ -126,7 +128,7 @@ def test_callbacks_run_without_polling() -> None:
 
     loop.run_until_complete(work())
     loop.close()
-    assert len(polls) == 2
+    assert select.call_count == 2
 
 
 @pytest.mark.parametrize("late, polls", ((0, 1), (3, 1 + eventloop.MAX_LATE_TIMERS)))
@@ -137,9 +139,8 @@ def test_late_timer_waits_for_more_turns(late: float, polls: int) -> None:
         time.append(time[-1] + timeout + late)
         return []
 
-    loop = eventloop.Loop()
-    setattr(loop, "_select", select)
-    setattr(loop, "time", lambda: time[-1])
+    loop: Any = eventloop.Loop()
+    loop._select, loop.time = select, lambda: time[-1]
     loop.call_soon(eventloop.PatientTimer, 1, loop.stop)
     loop.run_forever()
     loop.close()

@@ -198,5 +198,7 @@ def test_check_reports_every_problem(database: Any) -> None:
     assert balance(database) == 100
     cursor.execute("PRAGMA busy_timeout = 0")
     assert any("timeout is 0" in fault for fault in faults(guard.check))
+    if getattr(database, "autocommit", None) is False:  # it is always in a transaction, which cannot change the mode
+        database.autocommit = True
     cursor.execute("PRAGMA journal_mode = DELETE")  # power loss can bring a deleted journal back
     assert any("set it to EXTRA" in fault for fault in faults(guard.check))

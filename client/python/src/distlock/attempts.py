@@ -165,7 +165,9 @@ class Attempts:
         known, backoff, cluster = False, Backoff(), self.lease.cluster if self.lease else None
         while not self._error:
             first, self._first = self._first, None
-            call = self._servers.call(self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=cluster, backoff=backoff, on_send=self._on_send)
+            call = self._servers.call(
+                self._next, self.deadline, self._attempt_timeout, first, known=known, cluster=cluster, backoff=backoff, on_send=self._on_send
+            )
             in_flight = self._in_flight = asyncio.get_running_loop().create_task(call)
             timers = self._start_timers()
             try:

@@ -159,11 +159,12 @@ class Connection(asyncio.BufferedProtocol):
         self._flush_soon()
 
     def send(self, rpc: Rpc, request: bytes) -> None:
-        """Sends a request as soon as flow control allows."""
+        """Sends a request now, or as soon as the call has begun and flow control allows."""
         rpc.unsent += _PREFIX.pack(0, len(request)) + request
         if rpc.id in self._open:
             self._writing[rpc] = None
-            self._flush_soon()
+            self._write(rpc)
+            self._transmit()
 
     def cancel(self, rpc: Rpc) -> None:
         """Ends a call without notifying its owner. It does nothing if the call has ended."""
@@ -207,7 +208,7 @@ class Connection(asyncio.BufferedProtocol):
             self.cancel(rpc)
             rpc.on_end(error)
 
-    # Writing. One system call sends everything that an iteration of the loop has produced.
+    # Writing. One system call begins all calls that an iteration of the loop has started.
 
     def _flush_soon(self) -> None:
         if not self._is_flush_due:
@@ -224,6 +225,9 @@ class Connection(asyncio.BufferedProtocol):
             self._fail(self.queued, self.error)
         for rpc in list(self._writing):
             self._write(rpc)
+        self._transmit()
+
+    def _transmit(self) -> None:
         data = self._http.data_to_send()
         if data and self._transport and not self._transport.is_closing():
             self._transport.write(data)
@@ -301,7 +305,7 @@ class Connection(asyncio.BufferedProtocol):
     def _handle(self, event: Any) -> None:
         kind = type(event)
         if kind is h2.events.ConnectionTerminated:
-            self.is_used_up = event.last_stream_id > 0
+            self.is_used_up = min(event.last_stream_id, self._http.highest_outbound_stream_id) > 0
             self.drain()
             for rpc in [rpc for rpc in self._open.values() if rpc.id > event.last_stream_id]:
                 self._end(rpc, TransientError(CONNECTION_LOST, unsent=True))

@@ -22,6 +22,7 @@ from .calls import Cluster
 from .cleanup import Cleanup
 from .clock import now
 from .credentials import TLS
+from .endpoints import Endpoints
 from .errors import ClosedError, LostError, ReleasedError
 from .holds import Hold as Hold, Replace as Replace  # released programs and pickles use this path
 from .leases import HoldState, LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue, Recall as Recall
@@ -48,6 +49,12 @@ def _close_all() -> None:
     if started():
         concurrent.futures.wait([asyncio.run_coroutine_threadsafe(close(), loop())], CLOSE_TIMEOUT + 1)
         flush_callbacks(1)
+
+
+def _disconnect(endpoints: Endpoints, pid: int) -> None:
+    """Closes the connections of a client that the program has dropped. The event loop would keep them open."""
+    if started() and pid == os.getpid() and not loop().is_closed():
+        loop().call_soon_threadsafe(endpoints.close)
 
 
 class Core:
@@ -80,6 +87,7 @@ class Core:
         self._closing: Optional["asyncio.Task[None]"] = None
         self.pid = os.getpid()
         _open_clients.add(self)
+        weakref.finalize(self.servers, _disconnect, self.servers.endpoints, self.pid).atexit = False
 
     @property
     def closed(self) -> bool:

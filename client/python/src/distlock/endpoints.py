@@ -9,6 +9,7 @@ import enum
 import itertools
 import math
 import random
+import re
 from typing import List, Optional, Sequence, Tuple
 
 from .backoff import DialLimit
@@ -87,7 +88,8 @@ class Endpoint:
         if state is State.IDLE or (state is State.DOWN and self._dials.allow()):
             self.discard()
         if not self.connection:
-            self.connection, self.dialed_at = Connection(self.host.target.partition("%")[0], bool(self._tls), self._dial), now()
+            authority = re.sub(r"%[^]]*", "", self.host.target)  # without an IPv6 zone
+            self.connection, self.dialed_at = Connection(authority, bool(self._tls), self._dial), now()
         return self.connection
 
     async def _dial(self, connection: Connection) -> None:

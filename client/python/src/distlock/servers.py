@@ -103,8 +103,8 @@ class Servers:
         self.endpoints.shortest_ttl = min(self.endpoints.shortest_ttl, ttl)
 
     def is_quiet_since(self, at: float) -> bool:
-        """Reports whether nothing has arrived on the current connection since a time."""
-        return self._connection is not None and self._connection.heard <= at
+        """Reports whether the current connection is open, and nothing has arrived on it since a time."""
+        return self._connection is not None and not self._connection.error and self._connection.heard <= at
 
     def probe_if_quiet_since(self, at: float) -> None:
         """Sends a health check, unless something has arrived since a time."""
