@@ -51,13 +51,13 @@ func (s *streamService) Multiplex(stream multiplexStream) error {
 	return s.serve(ctx, stream)
 }
 
-// newPort returns the port for a stream, and a function to call when the stream ends.
-func (s *streamService) newPort(c *conn) (_ *lease.Port, leave func()) {
+// beginStream returns the limits of a new stream, and a function to call when it ends.
+func (c *conn) beginStream() (operations int, share *lease.Share, end func()) {
 	if c.peer { // each relayed stream stands for a client connection
-		return s.cfg.Manager.NewPort(maxStreamOperations, lease.NewShare(maxConnWaits, maxConnOperations)), func() {}
+		return maxStreamOperations, lease.NewShare(maxConnWaits, maxConnOperations), func() {}
 	}
 	nth := int(c.streams.Add(1))
-	return s.cfg.Manager.NewPort(max(maxStreamOperations/nth, minStreamOperations), c.share), func() { c.streams.Add(-1) }
+	return max(maxStreamOperations/nth, minStreamOperations), c.share, func() { c.streams.Add(-1) }
 }
 
 // serve executes a stream's operations. The calling goroutine writes and a second one reads; both
@@ -65,8 +65,9 @@ func (s *streamService) newPort(c *conn) (_ *lease.Port, leave func()) {
 // own goroutines.
 func (s *streamService) serve(ctx context.Context, stream multiplexStream) (err error) {
 	call := callOf(ctx)
-	port, leave := s.newPort(call.conn)
-	defer leave()
+	operations, share, endStream := call.conn.beginStream()
+	defer endStream()
+	port := s.cfg.Manager.NewPort(operations, share)
 	defer func() {
 		mayReconnect := call.ctx.Err() != nil && !call.conn.clientCanceled()
 		if rejected, ok := errors.AsType[*auth.AuthError](err); ok {

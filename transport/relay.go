@@ -43,7 +43,8 @@ func (f *forwarder) relay(ctx context.Context, in multiplexStream) (isRelayed bo
 	defer cancel(nil)
 	defer context.AfterFunc(tenure, func() { cancel(lease.ErrOutcomeUnknown) })()
 	outgoing := metadata.AppendToOutgoingContext(forwardedFor(ctx, call.caller.principal), fromKey, call.caller.from())
-	out, err := conn.NewStream(outgoing, &pb.StreamService_ServiceDesc.Streams[0], pb.StreamService_Multiplex_FullMethodName, grpc.ForceCodecV2(forwardCodec{wire.Proto}))
+	desc := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
+	out, err := conn.NewStream(outgoing, desc, pb.StreamService_Multiplex_FullMethodName, grpc.ForceCodecV2(forwardCodec{wire.Proto}))
 	if err != nil {
 		return true, lease.ErrNotLeader
 	}

@@ -88,17 +88,19 @@ func Fail(w http.ResponseWriter, err error) {
 
 // reject writes an error response for a request that never reaches the gRPC server.
 func reject(w http.ResponseWriter, code int, field, format string, args ...any) {
-	if a, ok := w.(*responseWriter); ok {
-		a.refused(reason.InvalidArgument)
-	}
+	countRefusal(w, reason.InvalidArgument)
 	write(w, code, append(Marshal(invalidFailure(&FieldError{field, fmt.Sprintf(format, args...)})), '\n'))
 }
 
 // rejectExhausted is like reject, for a request that exceeds a limit.
 func rejectExhausted(w http.ResponseWriter, message string) {
 	f := &pb.Failure{Code: int32(codes.ResourceExhausted), Message: message, Reason: reason.ResourceExhausted}
-	if a, ok := w.(*responseWriter); ok {
-		a.refused(f.Reason)
-	}
+	countRefusal(w, f.Reason)
 	write(w, http.StatusTooManyRequests, append(Marshal(f), '\n'))
+}
+
+func countRefusal(w http.ResponseWriter, why string) {
+	if a, ok := w.(*responseWriter); ok {
+		a.refused(why)
+	}
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // SocketPath is where a WebSocket carries the Multiplex stream, with one JSON text for each message.
@@ -60,6 +61,9 @@ func (a *api) openSocket(w http.ResponseWriter, r *http.Request) error {
 	ws.SetReadLimit(-1) // receive enforces the limit, and explains it
 	s := &socket{api: a, ws: ws, conn: r.Context().Value(linkKey{}).(*link).accepted, stream: stream}
 	s.serve(ctx, cancel)
+	if mistake, ok := errors.AsType[*FieldError](context.Cause(ctx)); ok && mistake != errIdle {
+		countRefusal(w, reason.InvalidArgument)
+	}
 	return nil
 }
 

@@ -78,6 +78,7 @@ var layers = append([]layer{
 func fuzzers() (list []layer) {
 	for _, f := range []string{
 		"internal/auth FuzzParse", "internal/auth FuzzParseTokens", "internal/gateway FuzzJSON",
+		"internal/gateway FuzzTokens",
 		"internal/replica FuzzEntry", "internal/replica FuzzSnapshot", "internal/replica/logstore FuzzUnseal",
 		"lease/machine FuzzDecodeBatch", "lease/machine FuzzRestore", "proto/wire FuzzRequest", "proto/wire FuzzResponse",
 		"transport FuzzAcquireRequest", "transport FuzzRequests",

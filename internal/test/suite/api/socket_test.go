@@ -141,6 +141,10 @@ func TestSocketExplainsItsEnd(t *testing.T) {
 		s := openSocket(r)
 		s.Write(t.Context(), websocket.MessageBinary, []byte("{}"))
 		s.expectEnd("must be a text message")
+		synctest.Wait()
+		if text := r.DoHTTP(rig.Soon(t), "/metrics", "").Body; !strings.Contains(text, `distlock_refused_total{reason="INVALID_ARGUMENT"} 5`) {
+			t.Errorf("want the 5 messages that the gateway has rejected:\n%s", text)
+		}
 	})
 }
 
@@ -171,7 +175,9 @@ func TestSocketEndsWithItsLeader(t *testing.T) {
 func TestSocketRejectsOtherOrigins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rig.Start(t, rig.WithHTTP)
-		for _, header := range [][]string{{"Origin", "http://evil.example.com"}, {"Origin", "null"}, {"Origin", "http://127.0.0.1:1"}, {"Sec-Fetch-Site", "cross-site"}} {
+		for _, header := range [][]string{
+			{"Origin", "http://evil.example.com"}, {"Origin", "null"}, {"Origin", "http://127.0.0.1:1"}, {"Sec-Fetch-Site", "cross-site"},
+		} {
 			if _, code := dialSocket(r, header...); code != http.StatusForbidden {
 				t.Errorf("status with %v = %d, want 403", header, code)
 			}
