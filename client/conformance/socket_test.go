@@ -89,7 +89,7 @@ func (h *faultyServer) startNginx() (fronts []string) {
 	upgrade := map[string]string{"upgrade": `proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $connection_header;`}[*nginx]
 	dir := h.t.TempDir()
 	var config, sockets strings.Builder
-	config.WriteString(`daemon off; master_process off; pid pid; events {} http { access_log off; client_body_temp_path .; proxy_temp_path .;
+	config.WriteString(`daemon off; pid pid; events { worker_connections 4096; } http { access_log off; client_body_temp_path .; proxy_temp_path .;
 fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .; map $http_upgrade $connection_header { default upgrade; "" close; }`)
 	cmd := exec.Command("nginx", "-p", dir, "-c", "nginx.conf", "-e", "error.log")
 	for i, member := range h.members {
