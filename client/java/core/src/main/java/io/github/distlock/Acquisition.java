@@ -109,7 +109,7 @@ final class Acquisition {
         Hold hold = null;
         try {
             synchronized (session) {
-                LeaseState owner = lease != null ? lease : new LeaseState(session, reply.cluster(), grant.number("leaseId"), options.ttl, reply.sent(), true);
+                LeaseState owner = lease != null ? lease : new LeaseState(session, reply.attempt(), grant.number("leaseId"), options.ttl, reply.attempt().sent, true);
                 state = new HoldState(session, owner, grant, options.lockDelayNanos(), request.firstSent(), since == null ? LeaseClock.NEVER : since.expiry());
                 if (state.ended != null || !isDoubtful(request, reply, state)) {
                     hold = publish(state, grant);
@@ -149,10 +149,13 @@ final class Acquisition {
         if (atMost > 0 && now - request.firstSent() > atMost / 16) {
             return true;
         }
+        if (state.lease.pushedAt >= request.firstSent()) { // a loss or recall may have overtaken the grant
+            return true;
+        }
         LeaseReport before = request.leaseBefore();
         if (before == null) {
             // A retry's response does not report a recall that has shortened the implicit lease.
-            return request.wasRepeated() || now - reply.sent() > options.ttl / 4;
+            return request.wasRepeated() || now - reply.attempt().sent > options.ttl / 4;
         }
         boolean nearDeadline = before.expiry() - now < state.lease.ttl / 2;
         return nearDeadline || state.recall != null || state.lease.report.lostCount() > before.lostCount();

@@ -1,6 +1,5 @@
 package io.github.distlock;
 
-import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
@@ -12,7 +11,7 @@ final class Alarm {
     private final Session session;
     private final Runnable action;
     private long time = LeaseClock.NEVER;
-    private @Nullable Future<?> timer;
+    private Scheduler.@Nullable Task timer;
 
     Alarm(Session session, Runnable action) {
         this.session = session;
@@ -22,7 +21,7 @@ final class Alarm {
     /** Replaces the alarm's time. */
     void set(long newTime) {
         if (timer != null) {
-            timer.cancel(false);
+            timer.cancel();
         }
         time = newTime;
         timer = time == LeaseClock.NEVER ? null : Threads.schedule(Math.min(time - session.now(), SUSPEND_CHECK), this::fire);

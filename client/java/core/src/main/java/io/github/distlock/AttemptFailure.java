@@ -6,6 +6,11 @@ import java.io.IOException;
 final class AttemptFailure extends DistlockException {
     private static final long serialVersionUID = 1;
 
+    /** The reason when the client itself has withdrawn an attempt, to send another. */
+    static final String REPLACED = "REPLACED";
+    /** The reason when a server or proxy does not offer the stream. */
+    static final String NO_STREAM = "NO_STREAM";
+
     /** What is known about the attempt. */
     enum Kind {
         /** The server may have executed the request. */
@@ -40,6 +45,11 @@ final class AttemptFailure extends DistlockException {
     /** Reports whether a connection was refused or broke, as opposed to an error response. */
     boolean isConnectionFailure() {
         return getCause() instanceof IOException;
+    }
+
+    /** Reports whether other requests to the endpoint would fail too. */
+    boolean showsOutage() {
+        return kind == Kind.UNSENT || isConnectionFailure() || reason().equals("NOT_LEADER");
     }
 
     @Override

@@ -9,7 +9,7 @@ final class Backoff {
     private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(10);
     private static final long MAX_PAUSE = TimeUnit.SECONDS.toNanos(1);
     /** After this time, a wait counts as accepted by its server. */
-    private static final long MIN_QUEUED = TimeUnit.MILLISECONDS.toNanos(250);
+    static final long MIN_QUEUED = TimeUnit.MILLISECONDS.toNanos(250);
     /** An urgent renewal is paced as if its lease had at most this long left. */
     private static final long URGENT_LEFT = TimeUnit.SECONDS.toNanos(4);
     /** A lease that has less time left is not retried any faster, because the rate would grow without limit. */

@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
 /** One operation that blocks its caller's thread. It retries until its deadline, and ends early on an interrupt or an abort. */
 final class Call implements AutoCloseable {
     /** A successful attempt. */
-    record Reply(Json body, long sent, Servers.Cluster cluster) {}
+    record Reply(Json body, Attempt attempt) {}
 
     /** How long a call looks for a server before it warns. */
     private static final long WARN_AFTER = TimeUnit.SECONDS.toNanos(2);
@@ -22,6 +22,8 @@ final class Call implements AutoCloseable {
     final long deadline;
     /** The hold that the call serves. While that is in use, the call works even on a closed client. */
     final @Nullable HoldState hold;
+    /** Why the last failed attempt failed. */
+    @Nullable AttemptFailure lastFailure;
     private final Session session;
     private final CompletableFuture<DistlockException> aborted = new CompletableFuture<>();
     /** Whether an attempt may have had an effect. */
@@ -79,25 +81,26 @@ final class Call implements AutoCloseable {
     }
 
     /** Makes attempts until a server answers one. {@code waits} means that they may wait for a lock. */
-    Reply retry(Supplier<Servers.Attempt> attempts, boolean waits) throws InterruptedException {
-        Set<Endpoint> unusable = new HashSet<>();
+    Reply retry(Supplier<Attempt> attempts, boolean waits) throws InterruptedException {
+        Set<Route> unusable = new HashSet<>();
         Backoff backoff = new Backoff();
         while (true) {
             checkAborted();
             boolean deliveredBefore = delivered;
             delivered = true;
-            Servers.Attempt attempt = attempts.get();
+            Attempt attempt = attempts.get();
             try {
-                return new Reply(await(attempt.response()), attempt.sent(), attempt.cluster());
+                return new Reply(await(attempt.response), attempt);
             } catch (AttemptFailure e) {
+                lastFailure = e;
                 delivered = deliveredBefore || e.mayHaveTakenEffect(waits);
                 if (e.kind == AttemptFailure.Kind.PERMANENT) {
-                    unusable.add(attempt.endpoint());
+                    unusable.add(attempt.route);
                 } else {
-                    unusable.remove(attempt.endpoint());
+                    unusable.remove(attempt.route);
                     // A wait may have been working until it failed.
                     boolean mayHaveQueued = waits && e.mayHaveTakenEffect(true) && !session.servers.isSuspect(attempt);
-                    warnIfUnreachable(mayHaveQueued ? session.now() : attempt.sent());
+                    warnIfUnreachable(mayHaveQueued ? session.now() : attempt.sent);
                 }
             } catch (Failures.Refusal e) {
                 // An overloaded server rejects a retry without checking whether it has the request already.
@@ -107,13 +110,13 @@ final class Call implements AutoCloseable {
                     throw e;
                 }
             } finally {
-                attempt.response().cancel(false);
+                attempt.response.cancel(false);
             }
-            if (unusable.size() == session.servers.size()) {
+            if (unusable.size() >= session.servers.size()) {
                 throw session.servers.unavailable("no connection is possible");
             }
             long now = session.now();
-            sleep(backoff.nextPause(now, session.servers.roundSize(attempt), waits ? now - attempt.sent() : 0));
+            sleep(backoff.nextPause(now, session.servers.roundSize(attempt), waits ? now - attempt.sent : 0));
             if (session.now() >= deadline) {
                 throw session.servers.timedOut();
             }

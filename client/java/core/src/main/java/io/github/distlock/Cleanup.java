@@ -6,10 +6,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.BooleanSupplier;
@@ -20,13 +18,11 @@ final class Cleanup {
     /** How long a close method waits for a server. */
     static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(2);
 
-    private static final int CONNECTIONS = 16;
     /** How long a handover waits for a disconnected waiter. */
     private static final long HANDOVER_GRACE = TimeUnit.SECONDS.toNanos(2);
 
     private final Servers servers;
     private final LeaseClock clock;
-    private final Executor executor = Threads.bounded("distlock-cleanup", CONNECTIONS);
     private final Set<CompletableFuture<?>> pending = ConcurrentHashMap.newKeySet();
     /** The pending deliveries of abandonUnused, by lock names. */
     private final Map<List<String>, CompletableFuture<?>> reopening = new ConcurrentHashMap<>();
@@ -39,7 +35,7 @@ final class Cleanup {
     /** Retries a request until it is answered, or until {@code needed} reports that expiry has done its job. */
     CompletableFuture<?> deliver(String path, Map<String, ?> fields, Servers.@Nullable Cluster issuer, BooleanSupplier needed) {
         Delivery delivery = new Delivery(path, fields, issuer, needed);
-        executor.execute(delivery);
+        delivery.attempt();
         return track(delivery.done);
     }
 
@@ -133,8 +129,8 @@ final class Cleanup {
         return delivery;
     }
 
-    /** A request that occupies a thread only during its attempts. */
-    private final class Delivery implements Runnable {
+    /** A request and its retries. */
+    private final class Delivery {
         final CompletableFuture<Json> done = new CompletableFuture<>();
         private final String path;
         private final Map<String, ?> fields;
@@ -150,27 +146,26 @@ final class Cleanup {
             this.needed = needed;
         }
 
-        @Override
-        public void run() {
+        @SuppressWarnings("FutureReturnValueIgnored")
+        void attempt() {
             try {
-                attempt();
+                Attempt attempt = servers.send(path, fields, issuer, Servers.ATTEMPT_TIMEOUT);
+                attempt.response.whenComplete((body, failure) -> Threads.runLogged(() -> finish(attempt, body, failure)));
             } catch (Throwable t) {
                 done.completeExceptionally(t);
             }
         }
 
-        @SuppressWarnings("FutureReturnValueIgnored")
-        private void attempt() {
-            Servers.Attempt attempt = servers.send(path, fields, issuer, Servers.ATTEMPT_TIMEOUT);
-            try {
-                done.complete(attempt.response().join());
-            } catch (CompletionException e) {
-                DistlockException failure = DistlockException.unwrap(e);
-                if (!shouldRetry(failure)) {
-                    done.completeExceptionally(failure);
-                    return;
-                }
-                Threads.schedule(backoff.nextPause(clock.now(), servers.roundSize(attempt), 0), () -> executor.execute(this));
+        private void finish(Attempt attempt, @Nullable Json body, @Nullable Throwable thrown) {
+            if (thrown == null) {
+                done.complete(body);
+                return;
+            }
+            DistlockException failure = DistlockException.unwrap(thrown);
+            if (shouldRetry(failure)) {
+                Threads.schedule(backoff.nextPause(clock.now(), servers.roundSize(attempt), 0), this::attempt);
+            } else {
+                done.completeExceptionally(failure);
             }
         }
 

@@ -4,17 +4,26 @@ import java.net.URI;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
+import java.util.Objects;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The token and TLS files, which are reread for each request. A file that is missing or half written, as during a rotation, leaves
+ * The token and TLS files, which are reread for each request or batch. A file that is missing or half written, as during a rotation, leaves
  * the previous contents in effect. The first load must succeed.
  */
 final class Credentials {
     private static final Pattern ONE_TOKEN = Pattern.compile("[!-~]+");
+
+    /** What a connection authenticates with. */
+    record Identity(@Nullable String token, SSLContext context) {
+        /** The generated method is linked on first use, which would delay the first lock. */
+        boolean isSameAs(Identity other) {
+            return Objects.equals(token, other.token) && context.equals(other.context);
+        }
+    }
 
     private final @Nullable Path tokenFile;
     private final @Nullable Path caFile;
@@ -52,7 +61,7 @@ final class Credentials {
 
     /** Reports each JWT that is about to expire when a request uses it. */
     synchronized void warnOfExpiry(Consumer<Warning> listener) {
-        expiry = new ExpiryWarning(String.valueOf(tokenFile), message -> Threads.POOL.execute(() -> listener.accept(new Warning(List.of(), message))));
+        expiry = new ExpiryWarning(String.valueOf(tokenFile), message -> Threads.execute(() -> listener.accept(new Warning(List.of(), message))));
     }
 
     synchronized @Nullable String token() {

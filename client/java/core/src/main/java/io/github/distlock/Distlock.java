@@ -140,6 +140,7 @@ public final class Distlock implements Locker, AutoCloseable {
         private @Nullable Path certificateFile;
         private @Nullable Path keyFile;
         private Consumer<Warning> onWarning = warning -> Log.warn(warning.message(), null);
+        private boolean unary;
         private LeaseClock clock = LeaseClock.system();
 
         private Builder(Function<Boolean, List<URI>> urls) {
@@ -183,6 +184,15 @@ public final class Distlock implements Locker, AutoCloseable {
             return this;
         }
 
+        /**
+         * Sends each call as an HTTP request, instead of over a WebSocket. That is slower, each waiter needs a connection and a platform
+         * thread, and only renewals report losses and recalls. The client does this by itself if a server or proxy refuses the WebSocket.
+         */
+        public Builder unary(boolean unary) {
+            this.unary = unary;
+            return this;
+        }
+
         Builder clock(LeaseClock clock) {
             this.clock = clock;
             return this;
@@ -199,7 +209,7 @@ public final class Distlock implements Locker, AutoCloseable {
             endpoints.forEach(credentials::check);
             credentials.warnOfExpiry(onWarning);
             List<Endpoint> members = endpoints.stream().map(uri -> new Endpoint(uri.toString(), credentials)).toList();
-            return new Distlock(new Session(members, owner != null ? owner : defaultOwner(), timeout.toNanos(), clock, onWarning));
+            return new Distlock(new Session(members, !unary, owner != null ? owner : defaultOwner(), timeout.toNanos(), clock, onWarning));
         }
 
         private static String defaultOwner() {

@@ -8,20 +8,25 @@ import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.net.http.WebSocket;
+import java.net.http.WebSocketHandshakeException;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.StringJoiner;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.atomic.AtomicBoolean;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 import org.jspecify.annotations.Nullable;
 
 /** The HTTP connections to one server. */
 final class Endpoint {
-    private static final Set<String> READS = Set.of("locks/get", "locks/check-token", "cluster/status");
+    private static final Set<String> READS = Set.of("locks/get", "locks/check-token", "cluster/status", "cluster/who-am-i");
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+    private static final Duration HANDSHAKE_TIMEOUT = Duration.ofSeconds(10);
     /** Keeps a client without TLS from loading the JDK's TLS stack, which doubles the time to its first lock. */
     private static final SSLContext NO_TLS = new SSLContext(null, null, "none") {};
 
@@ -31,9 +36,9 @@ final class Endpoint {
     final String url;
     final DialLimit dialLimit = new DialLimit();
     private final Credentials credentials;
-    private @Nullable HttpClient http;
+    private volatile @Nullable HttpClient http;
     /** Whether {@code http} has had a response, and may therefore have idle connections. */
-    private boolean pooling;
+    private final AtomicBoolean pooling = new AtomicBoolean();
     private volatile boolean hasResponded;
 
     Endpoint(String url, Credentials credentials) {
@@ -65,12 +70,52 @@ final class Endpoint {
         throw Failures.fromResponse(response.statusCode(), response.body());
     }
 
-    /** Makes later requests open new connections. Java 17 cannot close an HttpClient, so the garbage collector does. */
-    synchronized void dropIdleConnections() {
-        if (pooling) {
-            http = null;
-            pooling = false;
+    /** Returns the current credentials. It reads their files. */
+    Credentials.Identity identity() {
+        return new Credentials.Identity(credentials.token(), context());
+    }
+
+    /** Opens the WebSocket for a stream. The JDK completes the handshake on the common pool, so no call may depend on it. */
+    WebSocket openSocket(Credentials.Identity identity, String clusterId, WebSocket.Listener listener) throws InterruptedException {
+        WebSocket.Builder builder = client(identity.context()).newWebSocketBuilder().connectTimeout(HANDSHAKE_TIMEOUT);
+        if (identity.token() != null) {
+            builder.header("Authorization", "Bearer " + identity.token());
         }
+        if (!clusterId.isEmpty()) {
+            builder.header("Distlock-Cluster", clusterId);
+        }
+        try {
+            WebSocket socket = builder.buildAsync(URI.create("ws" + url.substring("http".length()) + "/v1/stream"), listener).get();
+            dialLimit.reset();
+            hasResponded = true;
+            return socket;
+        } catch (ExecutionException e) {
+            if (e.getCause() instanceof WebSocketHandshakeException refusal) {
+                throw Failures.fromUpgrade(refusal.getResponse().statusCode());
+            }
+            throw Failures.fromNetwork(e.getCause() instanceof IOException cause ? cause : new IOException(e), hasResponded);
+        }
+    }
+
+    /** Returns an endpoint with the same credentials at another URL. */
+    Endpoint at(String otherUrl) {
+        return new Endpoint(otherUrl, credentials);
+    }
+
+    /**
+     * Makes later requests open new connections, and reports whether there may have been idle ones. Java 17 cannot close an HttpClient,
+     * so the garbage collector does.
+     */
+    boolean dropIdleConnections() {
+        boolean dropped = pooling.getAndSet(false);
+        if (dropped) {
+            http = null;
+        }
+        return dropped;
+    }
+
+    private SSLContext context() {
+        return url.startsWith("https:") ? credentials.context() : NO_TLS;
     }
 
     private HttpRequest.Builder request(String path, Map<String, ?> fields) {
@@ -87,13 +132,10 @@ final class Endpoint {
 
     private HttpResponse<String> send(HttpRequest request) throws InterruptedException {
         try {
-            HttpResponse<String> response = client(url.startsWith("https:") ? credentials.context() : NO_TLS)
-                    .send(request, HttpResponse.BodyHandlers.ofString(UTF_8));
+            HttpResponse<String> response = client(context()).send(request, HttpResponse.BodyHandlers.ofString(UTF_8));
             dialLimit.reset();
             hasResponded = true;
-            synchronized (this) {
-                pooling = true;
-            }
+            pooling.set(true);
             return response;
         } catch (IOException e) {
             throw Failures.fromNetwork(e, hasResponded);
@@ -101,18 +143,20 @@ final class Endpoint {
     }
 
     private synchronized HttpClient client(SSLContext context) {
-        if (http == null || !http.sslContext().equals(context)) {
+        HttpClient client = http;
+        if (client == null || !client.sslContext().equals(context)) {
             // Parsing responses on the selector thread saves thread switches. TLS handshakes on that thread would delay renewals.
             Executor executor = context.equals(NO_TLS) ? Runnable::run : Threads.POOL;
             // With HTTP/2, renewals would share a connection with waits, and a retry could not replace it.
-            http = HttpClient.newBuilder()
+            client = HttpClient.newBuilder()
                     .version(HttpClient.Version.HTTP_1_1)
                     .connectTimeout(CONNECT_TIMEOUT)
                     .executor(executor)
                     .sslContext(context)
                     .sslParameters(new SSLParameters())
                     .build();
+            http = client;
         }
-        return http;
+        return client;
     }
 }

@@ -31,6 +31,11 @@ final class Failures {
         if (failure == null || !failure.has("reason") || !failure.has("code")) {
             return foreign(status, body);
         }
+        return fromFailure(failure);
+    }
+
+    /** Converts the error body of a request, or the failure of an operation on a stream. */
+    static DistlockException fromFailure(Json failure) {
         String reason = failure.text("reason");
         String message = failure.text("message");
         long code = failure.number("code");
@@ -72,6 +77,12 @@ final class Failures {
         return failure;
     }
 
+    /** Converts the refusal of an upgrade. A status from 500 may only mean that the server has no leader or is restarting. */
+    static AttemptFailure fromUpgrade(int status) {
+        String reason = status < 500 ? AttemptFailure.NO_STREAM : "UNAVAILABLE";
+        return new AttemptFailure(AttemptFailure.Kind.UNSENT, reason, "HTTP status " + status + " instead of a WebSocket", "");
+    }
+
     private static String connectProblem(IOException error) {
         if (error instanceof HttpConnectTimeoutException) {
             return "timed out while connecting; check the address and any firewall";
@@ -101,7 +112,7 @@ final class Failures {
         return causes(error).anyMatch(type::isInstance);
     }
 
-    private static String innermostMessage(Throwable error, String fallback) {
+    static String innermostMessage(Throwable error, String fallback) {
         return causes(error).map(Throwable::getMessage).filter(Objects::nonNull).reduce(fallback, (outer, inner) -> inner);
     }
 

@@ -26,7 +26,7 @@ final class FeatureLevel {
         while (session.servers.cluster().level < needed) {
             Call.Reply status = call.invoke("cluster/status", Map.of(), null);
             long level = status.body().number("level");
-            status.cluster().level = level;
+            status.attempt().cluster.level = level;
             if (level >= needed) {
                 continue;
             }

@@ -112,7 +112,7 @@ final class HoldState {
         LeaseReport report = lease.report;
         Json loss = report.lost().get(token);
         if (loss != null) {
-            end(new LockLostException(subject, loss.text("cause"), loss.text("by"), loss.text("reason")));
+            applyLoss(loss);
         }
         if (ended != null) {
             return;
@@ -130,6 +130,12 @@ final class HoldState {
             announceRecall();
             schedule();
         }
+    }
+
+    /** Applies a loss that the server has reported. A deadline that has passed takes precedence. */
+    void applyLoss(Json loss) {
+        refresh();
+        end(new LockLostException(subject, loss.text("cause"), loss.text("by"), loss.text("reason")));
     }
 
     void leaseEnded(DistlockException why) {

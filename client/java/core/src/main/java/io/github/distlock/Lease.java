@@ -18,12 +18,13 @@ public final class Lease implements Locker, AutoCloseable {
 
     static Lease grant(Session session, Duration ttl) throws InterruptedException {
         Map<String, ?> fields = Map.of("ttl", Arguments.duration("ttl", ttl, 100), "owner", session.owner, "requestId", Session.randomRequestId());
+        session.servers.noteTtl(ttl.toNanos());
         long requested = session.now();
         try (Call call = new Call(session)) {
             Call.Reply reply = call.invoke("leases/grant", fields, null);
             LeaseState state;
             synchronized (session) {
-                state = new LeaseState(session, reply.cluster(), reply.body().number("leaseId"), ttl.toNanos(), requested, false);
+                state = new LeaseState(session, reply.attempt(), reply.body().number("leaseId"), ttl.toNanos(), requested, false);
             }
             try {
                 if (session.now() - requested > ttl.toNanos() / 4) {

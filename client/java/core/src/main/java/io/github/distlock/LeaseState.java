@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
  * nothing relies on the lease, so its deadline is not enforced. Its methods require the session's monitor, unless they say otherwise.
  */
 final class LeaseState implements Renewer.Listener {
-    /** The longest time between renewals, because only a renewal reports a recall or a loss. */
+    /** The longest time between renewals, because only a renewal is certain to report a recall or a loss. */
     private static final long MAX_INTERVAL = TimeUnit.SECONDS.toNanos(30);
     private static final long MAX_RESEND = TimeUnit.SECONDS.toNanos(2);
 
@@ -35,6 +35,8 @@ final class LeaseState implements Renewer.Listener {
     @Nullable DistlockException ended;
     /** Why the last renewal failed, or an empty string. */
     String renewalError = "";
+    /** When a stream last pushed a recall, or the loss of a hold whose grant had not arrived. */
+    long pushedAt = Long.MIN_VALUE;
 
     private final Session session;
     private final Alarm alarm;
@@ -51,10 +53,10 @@ final class LeaseState implements Renewer.Listener {
     private long nextRenewal;
     private volatile long goneAt = LeaseClock.NEVER;
 
-    LeaseState(Session session, Servers.Cluster cluster, long id, long ttl, long sent, boolean implicit) {
+    LeaseState(Session session, Attempt grant, long id, long ttl, long sent, boolean implicit) {
         session.checkOpen();
         this.session = session;
-        this.cluster = cluster;
+        this.cluster = grant.cluster;
         this.id = id;
         this.ttl = ttl;
         this.implicit = implicit;
@@ -65,7 +67,9 @@ final class LeaseState implements Renewer.Listener {
         session.leases.add(this);
         if (!cluster.equals(session.servers.cluster())) {
             end(Servers.otherCluster());
+            return;
         }
+        session.pushes.add(this, grant);
     }
 
     /** Waits for a renewal that is sent after this call. The caller must not hold the session's monitor. */
@@ -168,6 +172,42 @@ final class LeaseState implements Renewer.Listener {
         return session.now() < goneAt;
     }
 
+    /** Sends an extra renewal now, which is not retried. */
+    void refresh() {
+        if (ended == null) {
+            session.renewer.renew(this, true);
+        }
+    }
+
+    /** Handles a pushed event whose details only a renewal reports. It makes the pending grants doubtful. */
+    void fetchNews() {
+        pushedAt = session.now();
+        refresh();
+    }
+
+    /** Applies a pushed loss of the lease or of one hold. A deadline that has passed takes precedence. */
+    void applyLoss(Json loss) {
+        enforceDeadline();
+        long token = loss.number("token");
+        if (token == 0) {
+            end(new LockLostException(subject(), loss.text("cause"), loss.text("by"), loss.text("reason")));
+            return;
+        }
+        HoldState lost = holds.stream().filter(hold -> hold.token == token).findAny().orElse(null);
+        if (lost == null) {
+            fetchNews();
+        } else {
+            lost.applyLoss(loss);
+        }
+    }
+
+    /** Sends a renewal that awaits a response or a retry again, because the client has moved to another server. */
+    void repeatPendingRenewal() {
+        if (renewing) {
+            refresh();
+        }
+    }
+
     @Override
     public void renewed(long sent, Json result) {
         enforceDeadline();
@@ -200,7 +240,7 @@ final class LeaseState implements Renewer.Listener {
     }
 
     @Override
-    public void renewalFailed(DistlockException failure) {
+    public void renewalFailed(DistlockException failure, long maxPause) {
         if (failure.isDefinite()) {
             failVerifications(failure);
         }
@@ -208,6 +248,9 @@ final class LeaseState implements Renewer.Listener {
             renewalError = failure.getMessage();
             retrying = true;
             retryAfterPause();
+            if (maxPause != LeaseClock.NEVER) {
+                nextRenewal = Math.min(nextRenewal, session.now() + maxPause);
+            }
             schedule();
         }
     }

@@ -10,7 +10,7 @@ import org.jspecify.annotations.Nullable;
 
 /** One request ID in the server's queue. It sends numbered attempts and keeps its position. Closing abandons it unless it is settled. */
 final class LockRequest implements AutoCloseable {
-    /** How long one attempt waits. A new one recovers a response that was lost on a silently dropped connection. */
+    /** How long one unary attempt waits. A new one recovers a response that was lost on a silently dropped connection. */
     private static final long MAX_PARKED = TimeUnit.SECONDS.toNanos(20);
     private static final long MAX_INTERVAL = TimeUnit.SECONDS.toNanos(5);
     /** The shortest time for which an unused grant is reported, because the grant may come late. */
@@ -24,10 +24,11 @@ final class LockRequest implements AutoCloseable {
     private final String id;
     private final long ttl;
     private final long holdAtLeast;
-    private final long waitEnd;
+    private final WaitTime waitTime;
     private final Alarm maintenance;
+    private final Alarm connectionCheck;
     private int attempts;
-    private Servers.@Nullable Attempt current;
+    private @Nullable Attempt current;
     /** The attempt that a renewal last found without a waiting call. */
     private int detached;
     private long firstSent;
@@ -40,7 +41,7 @@ final class LockRequest implements AutoCloseable {
         this.call = call;
         this.lease = lease;
         this.names = names;
-        this.waitEnd = waitEnd;
+        waitTime = new WaitTime(session.now(), waitEnd, call.deadline);
         holdAtLeast = options.holdAtLeastNanos();
         id = lease == null ? Session.randomRequestId() : lease.requests.open();
         ttl = lease == null ? options.ttl : lease.ttl;
@@ -52,18 +53,21 @@ final class LockRequest implements AutoCloseable {
             fields.putAll(Map.of("leaseId", lease.id, "lowestOpenRequestId", lease.requests.lowestOpen()));
         }
         maintenance = new Alarm(session, this::maintain);
+        connectionCheck = new Alarm(session, this::replaceUnconfirmedRequest);
+        session.servers.noteTtl(ttl);
     }
 
     Call.Reply awaitGrant() throws InterruptedException {
         synchronized (session) {
-            if (waitEnd > session.now()) {
+            if (waitTime.end() > session.now()) {
                 scheduleMaintenance();
+                connectionCheck.set(waitTime.repeatTime());
             }
         }
-        Call.Reply reply = call.retry(this::nextAttempt, waitEnd > session.now());
+        Call.Reply reply = call.retry(this::nextAttempt, waitTime.end() > session.now());
         synchronized (session) {
             granted = true;
-            maintenance.clear();
+            clearAlarms();
         }
         return reply;
     }
@@ -98,7 +102,7 @@ final class LockRequest implements AutoCloseable {
     @Override
     public void close() {
         synchronized (session) {
-            maintenance.clear();
+            clearAlarms();
         }
         if (lease != null) {
             lease.requests.close(id);
@@ -126,22 +130,39 @@ final class LockRequest implements AutoCloseable {
         session.cleanup.abandonUnused(names, request, issuer, () -> session.now() - start < retryFor || leaseMayExist.getAsBoolean());
     }
 
-    private Servers.Attempt nextAttempt() {
+    private Attempt nextAttempt() {
         synchronized (session) {
             long now = session.now();
             if (attempts == 0) {
                 firstSent = now;
                 leaseBefore = lease == null ? null : lease.report;
             }
+            if (current != null && call.lastFailure != null) {
+                waitTime.attemptFailed(now, current.sent, call.lastFailure, session.servers.isQuietSince(current));
+            }
+            long waitEnd = waitTime.end();
             Map<String, Object> attempt = new HashMap<>(fields);
             attempt.put("attempt", ++attempts);
             boolean waits = !granted && waitEnd > now;
             if (waits) {
                 attempt.putAll(waitEnd == LeaseClock.NEVER ? Map.of("waitForever", true) : Map.of("wait", Duration.ofNanos(waitEnd - now)));
             }
-            long timeout = waits ? Math.min(call.deadline - now, 2 * MAX_PARKED) : call.attemptTimeout();
+            long waitTimeout = call.deadline == LeaseClock.NEVER ? LeaseClock.NEVER : call.deadline - now;
+            long timeout = waits ? waitTimeout : call.attemptTimeout();
             current = session.servers.send("locks/acquire", attempt, lease == null ? null : lease.cluster, timeout);
             return current;
+        }
+    }
+
+    private void clearAlarms() {
+        maintenance.clear();
+        connectionCheck.clear();
+    }
+
+    /** No health check shares a request's connection, and a limited wait could end before maintenance finds that it is dead. */
+    private void replaceUnconfirmedRequest() {
+        if (current != null && current.unary && session.servers.isQuietSince(current)) {
+            current.replace();
         }
     }
 
@@ -152,12 +173,13 @@ final class LockRequest implements AutoCloseable {
     /** Keeps the queue position, and replaces an attempt whose response may be lost. */
     private void maintain() {
         scheduleMaintenance();
-        Servers.Attempt attempt = current;
+        Attempt attempt = current;
         if (attempt == null) {
             return;
         }
-        if (session.now() - attempt.sent() > MAX_PARKED || session.servers.isSuspect(attempt)) {
-            replace(attempt);
+        boolean mayBeLost = session.now() - attempt.sent > MAX_PARKED || session.servers.isSuspect(attempt);
+        if (attempt.unary && mayBeLost) {
+            attempt.replace();
         }
         if (lease == null) {
             int number = attempts;
@@ -165,14 +187,10 @@ final class LockRequest implements AutoCloseable {
                 boolean attached = result.flag("waiting") && result.flag("attached");
                 // The first time, the attempt or its response may merely be in flight.
                 if (!attached && detached == number) {
-                    replace(attempt);
+                    attempt.replace();
                 }
                 detached = attached ? 0 : number;
             });
         }
-    }
-
-    private static void replace(Servers.Attempt attempt) {
-        attempt.response().completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "the attempt was replaced"));
     }
 }

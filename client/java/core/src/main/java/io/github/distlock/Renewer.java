@@ -10,8 +10,8 @@ import org.jspecify.annotations.Nullable;
 
 /** Combines renewals that are due at about the same time into one request. Callers retry on their own. It requires the session's monitor. */
 final class Renewer {
-    /** The server's limit on IDs per call. */
-    private static final int MAX_BATCH = 10_000;
+    /** The most IDs per call, which keeps it small enough for a stream. */
+    private static final int MAX_BATCH = 5_000;
     private static final long MAX_DELAY = TimeUnit.MILLISECONDS.toNanos(100);
     /** The extra delay of a batch, which is multiplied by the square of the requests in flight. */
     private static final long BACKLOG_DELAY = TimeUnit.MILLISECONDS.toNanos(4);
@@ -20,13 +20,14 @@ final class Renewer {
     interface Listener {
         void renewed(long sent, Json result);
 
-        default void renewalFailed(DistlockException failure) {}
+        /** {@code maxPause} limits the time until the retry, and may be NEVER. */
+        default void renewalFailed(DistlockException failure, long maxPause) {}
     }
 
     private final Session session;
     private final Alarm alarm;
     /** The oldest unanswered renewal of each lease ID or request ID. */
-    private final Map<Object, Servers.Attempt> unanswered = new HashMap<>();
+    private final Map<Object, Attempt> unanswered = new HashMap<>();
     private final Map<Long, Listener> leases = new LinkedHashMap<>();
     private final Map<String, Listener> requests = new LinkedHashMap<>();
     /** The cluster that issued the queued lease IDs. */
@@ -45,6 +46,10 @@ final class Renewer {
 
     /** Renews a lease. An urgent renewal has a caller waiting for it. */
     void renew(LeaseState lease, boolean urgent) {
+        Attempt earlier = unanswered.get(lease.id);
+        if (earlier != null && !earlier.response.isDone() && session.servers.blocksRepeat(earlier)) {
+            return;
+        }
         if (issuer != null && !issuer.equals(lease.cluster)) {
             flush();
         }
@@ -63,7 +68,7 @@ final class Renewer {
 
     private void scheduleFlush(long ttl, boolean urgent) {
         long delay = urgent ? 0 : Math.min(ttl / 200, MAX_DELAY);
-        // Batches grow while the server is slow, because each occupies a connection.
+        // Batches grow while the server is slow, so that it gets fewer calls.
         long time = session.now() + delay + Math.min(BACKLOG_DELAY * inFlight * inFlight, ttl / 24);
         if (leases.size() + requests.size() >= MAX_BATCH) {
             flush();
@@ -81,43 +86,44 @@ final class Renewer {
         batch.putAll(requests);
         batch.keySet().forEach(this::leaveSilentEndpoint);
         Map<String, ?> fields = Map.of("leaseIds", List.copyOf(leases.keySet()), "requestIds", List.copyOf(requests.keySet()), "recalls", true);
-        Servers.Attempt attempt = session.servers.send("leases/keep-alive", fields, issuer, Servers.ATTEMPT_TIMEOUT);
+        Attempt attempt = session.servers.send("leases/keep-alive", fields, issuer, Servers.ATTEMPT_TIMEOUT);
         batch.keySet().forEach(id -> unanswered.putIfAbsent(id, attempt));
         inFlight++;
         leases.clear();
         requests.clear();
         issuer = null;
         shortestTtl = Long.MAX_VALUE;
-        attempt.response().whenCompleteAsync((body, failure) -> Threads.runLogged(() -> deliver(batch, attempt, body, failure)), Threads.POOL);
+        attempt.response.whenComplete((body, failure) -> Threads.execute(() -> deliver(batch, attempt, body, failure)));
     }
 
     /**
-     * Makes a renewal go to the next endpoint, on a new connection, if an earlier one is overdue. A slow server gets twice its last
+     * Makes a renewal go to the next endpoint, on a new connection, if an earlier request is overdue. A slow server gets twice its last
      * response time, up to a fifth of the TTL, which leaves time to renew elsewhere.
      */
     private void leaveSilentEndpoint(Object id) {
-        Servers.Attempt earlier = unanswered.get(id);
-        if (earlier != null && session.now() - earlier.sent() >= Math.min(2 * latency, shortestTtl / 5)) {
+        Attempt earlier = unanswered.get(id);
+        if (earlier != null && earlier.unary && session.now() - earlier.sent >= Math.min(2 * latency, shortestTtl / 5)) {
             unanswered.remove(id);
             session.servers.unanswered(earlier);
         }
     }
 
-    private void deliver(Map<Object, Listener> batch, Servers.Attempt attempt, @Nullable Json body, @Nullable Throwable failure) {
+    private void deliver(Map<Object, Listener> batch, Attempt attempt, @Nullable Json body, @Nullable Throwable failure) {
         List<Json> results = body == null ? List.of() : Stream.concat(body.objects("results").stream(), body.objects("requests").stream()).toList();
         synchronized (session) {
             inFlight--;
             batch.keySet().forEach(id -> unanswered.remove(id, attempt));
             if (results.size() != batch.size()) {
                 DistlockException why = failure == null ? new UnavailableException("the response is incomplete") : DistlockException.unwrap(failure);
-                batch.values().forEach(listener -> listener.renewalFailed(why));
+                long maxPause = session.servers.maxRenewalPause(attempt, why);
+                batch.values().forEach(listener -> listener.renewalFailed(why, maxPause));
                 return;
             }
             batch.keySet().forEach(unanswered::remove);
-            latency = session.now() - attempt.sent();
+            latency = session.now() - attempt.sent;
             int i = 0;
             for (Listener listener : batch.values()) {
-                listener.renewed(attempt.sent(), results.get(i++));
+                listener.renewed(attempt.sent, results.get(i++));
             }
         }
     }

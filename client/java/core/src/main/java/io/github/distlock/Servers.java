@@ -1,123 +1,274 @@
 package io.github.distlock;
 
-import java.util.HashMap;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.StringJoiner;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
+import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
-/** The cluster's members: single attempts, failover and the cluster ID. */
+/**
+ * The cluster's members: single attempts, failover and the cluster ID. Its monitor also guards the routes. A thread that holds it must
+ * not acquire the session's, so neither may the callbacks of an attempt's response.
+ */
 final class Servers {
     /** The longest attempt of a call that does not wait for a lock. */
     static final long ATTEMPT_TIMEOUT = TimeUnit.SECONDS.toNanos(5);
 
     private static final long BRIEF_ATTEMPT = TimeUnit.SECONDS.toNanos(1);
+    /** For this long without a leader, renewals are retried after ELECTION_PAUSE. */
+    private static final long ELECTION_TIME = TimeUnit.MILLISECONDS.toNanos(150);
+    private static final long ELECTION_PAUSE = TimeUnit.MILLISECONDS.toNanos(40);
+    /** The time between attempts to get another member from a load balancer. */
+    private static final long REBALANCE_PAUSE = TimeUnit.SECONDS.toNanos(3);
+    /** The failures that are not the endpoint's fault. */
+    private static final Set<String> BLAMELESS = Set.of("SUPERSEDED", "OTHER_CLUSTER");
 
     /** A cluster's identity. Lease IDs and tokens mean something else in any other cluster. */
     static final class Cluster {
         /** Empty until a response reports it. In-memory servers have none. */
-        private volatile String id = "";
+        volatile String id = "";
         /** The last feature level that it reported. */
         volatile long level;
     }
 
-    /** One request to one endpoint. Completing the response early cancels the request. */
-    record Attempt(Endpoint endpoint, Cluster cluster, long sent, CompletableFuture<Json> response) {
-        // The generated methods are linked on first use, which would stall renewals just when a server is slow.
-        @Override
-        public boolean equals(@Nullable Object other) {
-            return this == other;
-        }
+    /** Receives the events that concern leases. It is called without the monitor. */
+    interface Listener {
+        void clusterChanged();
 
-        @Override
-        public int hashCode() {
-            return System.identityHashCode(this);
-        }
+        /** The client has left a silent server, which may never answer its pending renewals. */
+        default void serverLeft() {}
+
+        default void streamOpened() {}
+
+        default void streamEnded() {}
+
+        default void pushed(Cluster cluster, List<Json> losses, List<Json> recalls) {}
     }
 
-    private final List<Endpoint> endpoints;
+    private final Routes routes;
     private final LeaseClock clock;
-    private final Runnable onClusterChange;
-    /** Why each endpoint failed, until it responds again. */
-    private final Map<Endpoint, String> failures = new LinkedHashMap<>();
-    private final Map<Endpoint, Long> lastSuccess = new HashMap<>();
-    private final Map<Endpoint, Long> lastSilence = new HashMap<>();
-    private Cluster cluster = new Cluster();
-    private int current;
+    private final Listener listener;
+    private volatile Cluster cluster = new Cluster();
+    private boolean usesStreams;
+    private boolean used;
+    private long shortestTtl = Long.MAX_VALUE;
     /** When any server last responded, even with a refusal. */
     private long lastResponse = -1;
+    /** The first failure since then, or NEVER. */
+    private long failingSince = LeaseClock.NEVER;
+    /** Whether a connected server has gone silent since then. */
+    private boolean sawSilence;
+    private long nextRebalance = Long.MIN_VALUE;
     private boolean outageReported;
 
-    Servers(List<Endpoint> endpoints, LeaseClock clock, Runnable onClusterChange) {
-        this.endpoints = endpoints;
+    Servers(List<Endpoint> endpoints, boolean usesStreams, LeaseClock clock, Listener listener) {
+        this.usesStreams = usesStreams;
         this.clock = clock;
-        this.onClusterChange = onClusterChange;
+        this.listener = listener;
+        routes = new Routes(this, endpoints);
     }
 
-    int size() {
-        return endpoints.size();
+    long now() {
+        return clock.now();
     }
 
-    /** Returns how many attempts make a round after this one has failed: one, unless the client has moved to another endpoint. */
-    synchronized int roundSize(Attempt failed) {
-        return failed.endpoint.equals(endpoints.get(current)) ? 1 : endpoints.size();
+    synchronized int size() {
+        return routes.all().size();
     }
 
-    synchronized Cluster cluster() {
+    Cluster cluster() {
         return cluster;
     }
+
+    synchronized boolean usesStreams() {
+        return usesStreams;
+    }
+
+    /** Reports whether the next attempt would use an open stream. */
+    synchronized boolean isStreaming() {
+        return routes.current().isStreaming();
+    }
+
+    /** Closes the streams once their attempts have ended. Later attempts are requests. */
+    synchronized void closeStreams() {
+        usesStreams = false;
+        for (Route route : routes.all()) {
+            route.retireStream();
+            route.dispatch();
+        }
+    }
+
+    // Attempts.
 
     /** Starts an attempt at the current endpoint. A request that names leases or tokens passes the cluster that issued them. */
     @SuppressWarnings("FutureReturnValueIgnored")
     synchronized Attempt send(String path, Map<String, ?> fields, @Nullable Cluster issuer, long timeout) {
-        Attempt attempt = new Attempt(endpoints.get(current), cluster, clock.now(), new CompletableFuture<>());
+        Route route = routes.current();
+        Attempt attempt = new Attempt(route, cluster, now(), path, fields);
         if (issuer != null && !issuer.equals(cluster)) {
             attempt.response.completeExceptionally(otherCluster());
             return attempt;
         }
-        if (!attempt.endpoint.dialLimit.allowsDial(attempt.sent)) {
-            String why = failures.getOrDefault(attempt.endpoint, "cannot connect");
-            moveOn(attempt.endpoint, why);
-            attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNSENT, why));
+        if (!route.isStreaming() && !route.endpoint.dialLimit.allowsDial(attempt.sent)) {
+            fail(attempt, new AttemptFailure(AttemptFailure.Kind.UNSENT, routes.lastFailure(route, "cannot connect")));
             return attempt;
         }
-        Future<?> request = Threads.POOL.submit(() -> {
-            try {
-                attempt.response.complete(exchange(attempt, path, fields));
-            } catch (Throwable t) { // even an Error must reach the caller, who would otherwise wait in vain
-                attempt.response.completeExceptionally(t);
-            }
-        });
-        Future<?> timer = Threads.schedule(timeout, () -> {
-            unanswered(attempt);
-            attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "no response"));
-        });
+        if (!used) {
+            used = true;
+            routes.lookUp();
+        }
+        route.send(attempt);
+        Scheduler.Task timer = timeout == LeaseClock.NEVER ? null : Threads.schedule(timeout, () -> timeOut(attempt));
         attempt.response.whenComplete((body, failure) -> {
-            timer.cancel(false);
-            request.cancel(failure != null);
+            if (timer != null) {
+                timer.cancel();
+            }
+            synchronized (this) {
+                route.finished(attempt);
+            }
         });
         return attempt;
     }
 
-    /** Gives up on an attempt's endpoint and its open connections, unless it has answered another request in the meantime. */
-    synchronized void unanswered(Attempt attempt) {
-        if (lastSuccess.getOrDefault(attempt.endpoint, -1L) < attempt.sent) {
-            lastSilence.put(attempt.endpoint, clock.now());
-            attempt.endpoint.dropIdleConnections();
-            // A call's last attempt may get only a moment, which says less than the endpoint's previous failure.
-            boolean brief = clock.now() - attempt.sent < BRIEF_ATTEMPT;
-            moveOn(attempt.endpoint, brief ? failures.getOrDefault(attempt.endpoint, "no response") : "no response");
+    void succeed(Attempt attempt, Json body) {
+        synchronized (this) {
+            responded(attempt.route);
+            attempt.route.health.lastSuccess = lastResponse;
+            if (attempt.kind == Attempt.Kind.RENEWAL) {
+                attempt.route.health.liveness.measured(lastResponse - attempt.sent);
+            }
+            if (attempt.kind == Attempt.Kind.RENEWAL && !body.objects("results").isEmpty()) {
+                routes.renewed(lastResponse - attempt.sent);
+            }
         }
+        attempt.response.complete(body);
+    }
+
+    void fail(Attempt attempt, DistlockException error) {
+        if (error instanceof AttemptFailure failure) {
+            observe(attempt.cluster, failure.cluster);
+            blameEndpoint(attempt, failure);
+        } else {
+            responded(attempt.route);
+        }
+        attempt.response.completeExceptionally(error);
+    }
+
+    private synchronized void responded(Route route) {
+        routes.responded(route);
+        lastResponse = now();
+        failingSince = LeaseClock.NEVER;
+        sawSilence = false;
+        outageReported = false;
+    }
+
+    private synchronized void blameEndpoint(Attempt attempt, AttemptFailure failure) {
+        if (attempt.response.isDone() || BLAMELESS.contains(failure.reason())) {
+            return;
+        }
+        long now = now();
+        failingSince = Math.min(failingSince, now);
+        Endpoint endpoint = attempt.route.endpoint;
+        if (failure.isConnectionFailure()) {
+            endpoint.dialLimit.failed(attempt.sent, now);
+        }
+        boolean mayBeLoadBalancer = size() == 1 && failure.reason().equals("NOT_LEADER");
+        if (mayBeLoadBalancer && now >= nextRebalance) {
+            nextRebalance = now + REBALANCE_PAUSE;
+            endpoint.dropIdleConnections();
+        }
+        routes.failed(attempt.route, failure.getMessage());
+    }
+
+    // Retries.
+
+    /** Returns how many attempts make a round after this one has failed: one, unless the client has moved to another endpoint. */
+    synchronized int roundSize(Attempt failed) {
+        return failed.route.equals(routes.current()) ? 1 : size();
+    }
+
+    /** Returns the longest pause after a failed renewal, or NEVER if the usual one applies. */
+    synchronized long maxRenewalPause(Attempt failed, DistlockException failure) {
+        Route next = routes.current();
+        boolean untried = !next.equals(failed.route) && !routes.hasFailed(next);
+        if (untried && failure instanceof AttemptFailure) {
+            return 0;
+        }
+        boolean electing = failure.reason().equals("NOT_LEADER") && failingSince != LeaseClock.NEVER && now() - failingSince < ELECTION_TIME;
+        return electing ? Threads.jitter(ELECTION_PAUSE) : LeaseClock.NEVER;
+    }
+
+    // Silence.
+
+    /** Shortens the silence timeout, if necessary, for a lease with this TTL. */
+    synchronized void noteTtl(long ttl) {
+        shortestTtl = Math.min(shortestTtl, ttl);
+    }
+
+    /** After one silence, much of a lease is used up, so the next endpoint gets half the time. */
+    synchronized long silenceTimeout() {
+        return Liveness.timeout(shortestTtl) / (sawSilence ? 2 : 1);
+    }
+
+    /** Sends health checks to the other endpoints, because a firewall forgets all connections at once. */
+    synchronized void checkOthers(Route quiet) {
+        routes.all().stream().filter(route -> !route.equals(quiet)).forEach(route -> route.health.check());
+    }
+
+    /** Moves the attempts of a silent endpoint to another one, preferably one that has just answered a health check. */
+    synchronized void leave(Route silent) {
+        long since = now() - silenceTimeout();
+        for (Route route : routes.all()) {
+            if (!route.equals(silent) && route.health.abandonIfUnanswered(since) && route.isIdle()) {
+                route.retireStream();
+            }
+        }
+        sawSilence |= silent.health.isConnected();
+        silent.health.markSilent();
+        routes.failed(silent, "no response");
+        silent.leave();
+        Threads.execute(listener::serverLeft);
+    }
+
+    private void timeOut(Attempt attempt) {
+        unanswered(attempt);
+        attempt.response.completeExceptionally(new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "no response"));
+    }
+
+    /**
+     * Moves on from an attempt's endpoint, unless a call has succeeded there in the meantime. A health check does not share the
+     * connection of a request, so only this finds that such connections are dead.
+     */
+    synchronized void unanswered(Attempt attempt) {
+        Route route = attempt.route;
+        if (route.health.lastSuccess >= attempt.sent || isSuspect(attempt)) {
+            return;
+        }
+        if (attempt.unary) {
+            route.health.lastSilence = now();
+            route.endpoint.dropIdleConnections();
+        }
+        // A call's last attempt may get only a moment, which says less than the endpoint's previous failure.
+        boolean brief = now() - attempt.sent < BRIEF_ATTEMPT;
+        routes.failed(route, brief ? routes.lastFailure(route, "no response") : "no response");
     }
 
     /** Reports whether the attempt's endpoint has fallen silent since it was sent, so that its connection may be dead. */
     synchronized boolean isSuspect(Attempt attempt) {
-        return lastSilence.getOrDefault(attempt.endpoint, -1L) > attempt.sent;
+        return attempt.route.health.lastSilence > attempt.sent;
     }
+
+    /** Reports whether nothing has arrived from the attempt's endpoint since it was sent. */
+    synchronized boolean isQuietSince(Attempt attempt) {
+        return attempt.route.health.heard < attempt.sent;
+    }
+
+    /** Reports whether a repeat of a pending attempt would only queue behind it on a quiet stream. */
+    synchronized boolean blocksRepeat(Attempt attempt) {
+        return !attempt.unary && attempt.route.equals(routes.current()) && isQuietSince(attempt) && !isSuspect(attempt);
+    }
+
+    // Outages.
 
     synchronized boolean respondedSince(long time) {
         return lastResponse >= time;
@@ -125,7 +276,7 @@ final class Servers {
 
     /** Returns true once per outage, provided that every endpoint has failed. */
     synchronized boolean claimOutageWarning() {
-        if (outageReported || failures.size() < endpoints.size()) {
+        if (outageReported || !routes.all().stream().allMatch(route -> routes.hasFailed(route) || route.health.silent)) {
             return false;
         }
         outageReported = true;
@@ -133,78 +284,53 @@ final class Servers {
     }
 
     synchronized UnavailableException unavailable(String summary) {
-        StringJoiner reasons = new StringJoiner("; ").setEmptyValue(endpoints.get(current).url + ": no response");
-        failures.forEach((endpoint, message) -> reasons.add(endpoint.url + ": " + message));
-        return new UnavailableException(summary + ": " + reasons);
+        return new UnavailableException(summary + ": " + routes.describeFailures());
     }
 
     UnavailableException timedOut() {
         return unavailable("no server responded in time");
     }
 
+    // Streams and clusters.
+
+    void streamOpened() {
+        Threads.execute(listener::streamOpened);
+    }
+
+    void streamEnded() {
+        Threads.execute(listener::streamEnded);
+    }
+
+    /** Passes on the losses and recalls in a stream's message. */
+    void pushed(Cluster from, Json message) {
+        List<Json> losses = message.objects("losses");
+        List<Json> recalls = message.objects("recalls");
+        if (!losses.isEmpty() || !recalls.isEmpty()) {
+            listener.pushed(from, losses, recalls);
+        }
+    }
+
     static LockLostException otherCluster() {
         return new LockLostException("lease", "expired", "", "a different cluster responded");
     }
 
-    private Json exchange(Attempt attempt, String path, Map<String, ?> fields) throws InterruptedException {
-        try {
-            Endpoint.Response response = attempt.endpoint.exchange(path, fields, attempt.cluster.id);
-            succeeded(attempt.endpoint);
-            observe(attempt.cluster, response.clusterId());
-            return response.body();
-        } catch (AttemptFailure e) {
-            observe(attempt.cluster, e.cluster);
-            failed(attempt, e);
-            throw e;
-        } catch (DistlockException e) {
-            responded(attempt.endpoint);
-            throw e;
-        }
-    }
-
-    private synchronized void responded(Endpoint endpoint) {
-        failures.remove(endpoint);
-        lastResponse = clock.now();
-        outageReported = false;
-    }
-
-    private synchronized void succeeded(Endpoint endpoint) {
-        responded(endpoint);
-        lastSuccess.put(endpoint, clock.now());
-    }
-
-    private synchronized void failed(Attempt attempt, AttemptFailure failure) {
-        boolean endpointWorks = attempt.response.isDone() || failure.reason().equals("SUPERSEDED") || failure.reason().equals("OTHER_CLUSTER");
-        if (endpointWorks) {
+    /** Records that the cluster with this ID responded to a request for {@code addressed}. With an ID, it must not hold the monitor. */
+    void observe(Cluster addressed, String id) {
+        if (id.isEmpty() || id.equals(addressed.id)) {
             return;
         }
-        if (failure.isConnectionFailure()) {
-            attempt.endpoint.dialLimit.failed(attempt.sent, clock.now());
-        }
-        moveOn(attempt.endpoint, failure.getMessage());
-    }
-
-    /** Every member forwards to the leader, so any other endpoint will do. */
-    private void moveOn(Endpoint endpoint, String why) {
-        failures.put(endpoint, why);
-        if (endpoint.equals(endpoints.get(current))) {
-            current = (current + 1) % endpoints.size();
-        }
-    }
-
-    /** Records that the cluster with this ID responded to a request for {@code addressed}. */
-    private void observe(Cluster addressed, String id) {
         synchronized (this) {
-            if (id.isEmpty() || !addressed.equals(cluster) || cluster.id.equals(id)) {
+            if (!addressed.equals(cluster) || cluster.id.equals(id)) {
                 return;
             }
             if (cluster.id.isEmpty()) {
                 cluster.id = id;
                 return;
             }
-            cluster = new Cluster();
-            cluster.id = id;
+            Cluster other = new Cluster();
+            other.id = id;
+            cluster = other;
         }
-        onClusterChange.run();
+        listener.clusterChanged();
     }
 }

@@ -8,7 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
 /** The state that one client's parts share. Its monitor guards all of the client's leases, holds and acquisitions. */
-final class Session {
+final class Session implements Servers.Listener {
     private static final SecureRandom RANDOM = new SecureRandom();
 
     final String owner;
@@ -17,6 +17,7 @@ final class Session {
     final Servers servers;
     final Renewer renewer;
     final Cleanup cleanup;
+    final Pushes pushes;
     /** The leases that are being renewed. */
     final Set<LeaseState> leases = new HashSet<>();
 
@@ -28,14 +29,15 @@ final class Session {
     private boolean closed;
     private boolean leasesClosed;
 
-    Session(List<Endpoint> endpoints, String owner, long timeout, LeaseClock clock, Consumer<Warning> onWarning) {
+    Session(List<Endpoint> endpoints, boolean usesStreams, String owner, long timeout, LeaseClock clock, Consumer<Warning> onWarning) {
         this.owner = owner;
         this.timeout = timeout;
         this.clock = clock;
         this.onWarning = onWarning;
-        servers = new Servers(endpoints, clock, this::clusterChanged);
+        servers = new Servers(endpoints, usesStreams, clock, this);
         cleanup = new Cleanup(servers, clock);
         renewer = new Renewer(this);
+        pushes = new Pushes(this);
     }
 
     /** Returns a request ID from 1 to 2^63-1. */
@@ -75,6 +77,7 @@ final class Session {
 
     synchronized void leaseEnded(LeaseState lease) {
         leases.remove(lease);
+        pushes.remove(lease);
         signalIfIdle();
     }
 
@@ -120,7 +123,13 @@ final class Session {
     private void signalIfIdle() {
         if (closed && calls.isEmpty() && leases.isEmpty()) {
             idle.complete(true);
+            Threads.execute(this::closeStreams);
         }
+    }
+
+    /** The monitor delays this until the last hold has started its release. */
+    private synchronized void closeStreams() {
+        servers.closeStreams();
     }
 
     /** Gives aborted acquisitions and stopping work a moment to free their locks, because the JVM may exit next. */
@@ -134,11 +143,35 @@ final class Session {
     }
 
     /** Ends the old cluster's leases, because their IDs belong to other clients in the new one. */
-    private synchronized void clusterChanged() {
+    @Override
+    public synchronized void clusterChanged() {
         for (LeaseState lease : List.copyOf(leases)) {
             if (!lease.cluster.equals(servers.cluster())) {
                 lease.end(Servers.otherCluster());
             }
+        }
+    }
+
+    @Override
+    public synchronized void serverLeft() {
+        List.copyOf(leases).forEach(LeaseState::repeatPendingRenewal);
+    }
+
+    @Override
+    public synchronized void streamOpened() {
+        pushes.streamOpened();
+    }
+
+    @Override
+    public synchronized void streamEnded() {
+        pushes.streamEnded();
+    }
+
+    @Override
+    public synchronized void pushed(Servers.Cluster cluster, List<Json> losses, List<Json> recalls) {
+        if (cluster.equals(servers.cluster())) {
+            losses.forEach(pushes::applyLoss);
+            recalls.forEach(pushes::applyRecall);
         }
     }
 

@@ -1,10 +1,6 @@
 package io.github.distlock;
 
-import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Future;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadLocalRandom;
@@ -18,17 +14,19 @@ import java.util.concurrent.TimeUnit;
 final class Threads {
     private static final long IDLE_SECONDS = 10;
 
-    /** Runs tasks that may block: requests and the application's callbacks. */
+    /** Runs tasks that may block: requests, stream writers and the application's callbacks. */
     static final ExecutorService POOL =
             new ThreadPoolExecutor(0, Integer.MAX_VALUE, IDLE_SECONDS, TimeUnit.SECONDS, new SynchronousQueue<>(), daemons("distlock-worker"));
 
-    private static final ScheduledThreadPoolExecutor TIMER = newTimer();
+    private static final Scheduler TIMER = new Scheduler(daemons("distlock-timer"), TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
+    /** Submits tasks to the pool, which may park its caller. */
+    private static final Scheduler DISPATCHER = new Scheduler(daemons("distlock-dispatcher"), TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
 
     private Threads() {}
 
     /** Runs a task that may block, and logs its failure. */
     static void execute(Runnable task) {
-        POOL.execute(() -> runLogged(task));
+        DISPATCHER.schedule(0, () -> runLogged(() -> POOL.execute(() -> runLogged(task))));
     }
 
     /** Runs a task that has no caller to throw to. The failure is logged on another thread, because a logger may block. */
@@ -36,20 +34,13 @@ final class Threads {
         try {
             task.run();
         } catch (Throwable t) {
-            POOL.execute(() -> Log.warn("a background task of the distlock client failed", t));
+            report(t);
         }
     }
 
     /** Runs a task that does not block, after a delay that ignores suspend, and logs its failure. */
-    static Future<?> schedule(long nanos, Runnable task) {
-        return TIMER.schedule(() -> runLogged(task), nanos, TimeUnit.NANOSECONDS);
-    }
-
-    /** Returns an executor that runs a limited number of tasks at a time. */
-    static Executor bounded(String name, int threads) {
-        var executor = new ThreadPoolExecutor(threads, threads, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), daemons(name));
-        executor.allowCoreThreadTimeOut(true);
-        return executor;
+    static Scheduler.Task schedule(long nanos, Runnable task) {
+        return TIMER.schedule(nanos, () -> runLogged(task));
     }
 
     /** Returns a random time from half of a pause to all of it. */
@@ -57,12 +48,12 @@ final class Threads {
         return ThreadLocalRandom.current().nextLong(nanos / 2, nanos + 1);
     }
 
-    private static ScheduledThreadPoolExecutor newTimer() {
-        var timer = new ScheduledThreadPoolExecutor(1, daemons("distlock-timer"));
-        timer.setRemoveOnCancelPolicy(true);
-        timer.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
-        timer.allowCoreThreadTimeOut(true);
-        return timer;
+    private static void report(Throwable failure) {
+        try {
+            POOL.execute(() -> Log.warn("a background task of the distlock client failed", failure));
+        } catch (OutOfMemoryError e) {
+            // The JVM cannot start a thread, and the timer's must survive that.
+        }
     }
 
     private static ThreadFactory daemons(String name) {

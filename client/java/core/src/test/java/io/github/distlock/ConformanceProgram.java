@@ -17,7 +17,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.stream.Collectors;
 
-/** The program that client/conformance drives. Its argument is the server's URL. */
+/** The program that client/conformance drives. Its arguments are optionally --unary, and the servers' URLs. */
 final class ConformanceProgram implements AutoCloseable {
     private static final Duration TIMEOUT = Duration.ofSeconds(5);
     private static final Map<String, String> ERRORS = Map.of(
@@ -34,17 +34,19 @@ final class ConformanceProgram implements AutoCloseable {
     private final Set<String> warned = ConcurrentHashMap.newKeySet();
     private final Distlock client;
 
-    ConformanceProgram(String urls) {
-        client = Distlock.builder(urls.split(",")).owner("client").timeout(TIMEOUT).clock(suspension.clock).onWarning(w -> warned.addAll(w.names())).build();
+    ConformanceProgram(String urls, boolean unary) {
+        client = Distlock.builder(urls.split(",")).unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock)
+                .onWarning(w -> warned.addAll(w.names())).build();
     }
 
     public static void main(String[] args) throws IOException {
-        try (var first = new ConformanceProgram(args[args.length - 1])) {
+        boolean unary = args[0].equals("--unary");
+        try (var first = new ConformanceProgram(args[args.length - 1], unary)) {
             Map<String, ConformanceProgram> programs = new HashMap<>(Map.of("", first));
             var lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
             for (String line = lines.readLine(); line != null; line = lines.readLine()) {
                 JsonObject command = parse(line);
-                programs.computeIfAbsent(command.getString("client", ""), name -> new ConformanceProgram(command.getString("endpoint"))).start(command);
+                programs.computeIfAbsent(command.getString("client", ""), name -> new ConformanceProgram(command.getString("endpoint"), unary)).start(command);
             }
         }
     }

@@ -63,7 +63,7 @@ class FailuresTest {
         try (var first = new FakeServer(HttpExchange::close); var second = new FakeServer(HttpExchange::close)) {
             Servers servers = servers(first, second);
             for (boolean expected : List.of(false, true, false)) {
-                servers.send("locks/release", Map.of(), null, Servers.ATTEMPT_TIMEOUT).response().exceptionally(failure -> null).get();
+                servers.send("locks/release", Map.of(), null, Servers.ATTEMPT_TIMEOUT).response.exceptionally(failure -> null).get();
                 assertEquals(expected, servers.claimOutageWarning());
             }
         }
@@ -73,12 +73,17 @@ class FailuresTest {
     void errorInARequestReachesTheCaller() throws Exception {
         Map<String, Object> unreadable = new AbstractMap<>() {
             @Override
+            public boolean containsKey(Object key) {
+                return false;
+            }
+
+            @Override
             public Set<Entry<String, Object>> entrySet() {
                 throw new NoClassDefFoundError("missing");
             }
         };
         try (var fake = new FakeServer(HttpExchange::close);
-                var call = new Call(new Session(List.of(endpoint(fake)), "", Servers.ATTEMPT_TIMEOUT, LeaseClock.system(), warning -> { }))) {
+                var call = new Call(new Session(List.of(endpoint(fake)), false, "", Servers.ATTEMPT_TIMEOUT, LeaseClock.system(), warning -> { }))) {
             var failure = assertThrows(DistlockException.class, () -> call.invoke("locks/acquire", unreadable, null));
             assertInstanceOf(NoClassDefFoundError.class, failure.copy().getCause());
         }
@@ -95,7 +100,7 @@ class FailuresTest {
     }
 
     private static Servers servers(FakeServer first, FakeServer second) {
-        return new Servers(List.of(endpoint(first), endpoint(second)), LeaseClock.system(), () -> { });
+        return new Servers(List.of(endpoint(first), endpoint(second)), false, LeaseClock.system(), () -> { });
     }
 
     private static Endpoint endpoint(FakeServer server) {

@@ -36,7 +36,7 @@ class OutcomesTest {
             try (var fake = new FakeServer(exchange -> FakeServer.respond(exchange, 500,
                     attempts.incrementAndGet() == 1 ? "{'code': 14, 'reason': 'NOT_LEADER'}" : "{'code': 7, 'reason': 'PERMISSION_DENIED'}"))) {
                 var endpoint = new Endpoint(fake.url(), new Credentials(null, null, null, null));
-                var session = new Session(List.of(endpoint), "", Servers.ATTEMPT_TIMEOUT, LeaseClock.system(), warning -> { });
+                var session = new Session(List.of(endpoint), false, "", Servers.ATTEMPT_TIMEOUT, LeaseClock.system(), warning -> { });
                 try (var call = new Call(session, LeaseClock.NEVER)) {
                     assertThrows(Failures.Refusal.class,
                             () -> call.retry(() -> session.servers.send("locks/acquire", Map.of(), null, Servers.ATTEMPT_TIMEOUT), waits));

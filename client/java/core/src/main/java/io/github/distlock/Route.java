@@ -1,0 +1,349 @@
+package io.github.distlock;
+
+import java.util.ArrayList;
+import java.util.EnumMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Carries attempts to one endpoint. They are queued until a stream has answered its probe, or become HTTP requests if none does:
+ *
+ * <pre>
+ * attempt -> queue -> stream
+ *              `----> request, while the fallback is active
+ * </pre>
+ *
+ * <p>The monitor of Servers guards its state. The methods that a stream calls acquire it, and the others require it.
+ */
+final class Route {
+    /** The most connections for cleanups, and for waits while those are rationed. */
+    static final int MAX_CONNECTIONS = 16;
+
+    /** A stream that ends sooner counts as one that did not work. */
+    private static final long MIN_LIFETIME = TimeUnit.SECONDS.toNanos(1);
+
+    final Endpoint endpoint;
+    final Health health;
+
+    private final Servers servers;
+    private final Fallback fallback = new Fallback();
+    private final Set<Attempt> pending = new LinkedHashSet<>();
+    private final Map<Attempt.Kind, Lane> lanes = new EnumMap<>(Attempt.Kind.class);
+    private @Nullable MultiplexStream stream;
+    /** When the stream answered its probe, or NEVER. */
+    private long openedAt = LeaseClock.NEVER;
+    private @Nullable Attempt probe;
+
+    /** The attempts of one kind that are not on a stream. */
+    private static final class Lane {
+        final Set<Attempt> queued = new LinkedHashSet<>();
+        int requests;
+    }
+
+    Route(Servers servers, Endpoint endpoint) {
+        this.servers = servers;
+        this.endpoint = endpoint;
+        health = new Health(servers, this);
+    }
+
+    boolean isStreaming() {
+        return openedAt != LeaseClock.NEVER;
+    }
+
+    boolean isIdle() {
+        return pending.isEmpty();
+    }
+
+    void send(Attempt attempt) {
+        if (pending.isEmpty()) {
+            health.watch();
+        }
+        pending.add(attempt);
+        if (!MultiplexStream.FIELDS.containsKey(attempt.path)) {
+            sendRequest(attempt);
+        } else if (stream != null && isStreaming() && suits(stream, attempt.cluster)) {
+            stream.send(attempt);
+        } else {
+            lane(attempt).queued.add(attempt);
+            dispatch();
+        }
+    }
+
+    /** Frees what an attempt has occupied, however it has ended. */
+    void finished(Attempt attempt) {
+        pending.remove(attempt);
+        lane(attempt).queued.remove(attempt);
+        if (attempt.withdraw != null) {
+            attempt.withdraw.run();
+        }
+        if (attempt.unary) {
+            lane(attempt).requests--;
+            dispatch();
+        }
+    }
+
+    /** Sends the queued attempts that need not wait any longer, and opens a stream if that is due. */
+    void dispatch() {
+        if (stream != null && isStreaming() && !suits(stream, servers.cluster())) {
+            streamOutdated(stream);
+        }
+        boolean needsStream = stream == null && servers.usesStreams() && pending.stream().anyMatch(attempt -> MultiplexStream.FIELDS.containsKey(attempt.path));
+        if (needsStream && fallback.allowsDial(servers.now(), health.heard)) {
+            stream = new MultiplexStream(this, endpoint, servers.cluster());
+            sendProbe(stream);
+            stream.start();
+        }
+        for (Attempt.Kind kind : Attempt.Kind.values()) {
+            Lane lane = lanes.get(kind);
+            while (lane != null && !lane.queued.isEmpty() && (isStreaming() || lane.requests < connectionLimit(kind))) {
+                Attempt attempt = lane.queued.iterator().next();
+                lane.queued.remove(attempt);
+                sendQueued(attempt);
+            }
+        }
+    }
+
+    private int connectionLimit(Attempt.Kind kind) {
+        if (servers.usesStreams() && !fallback.isActive()) {
+            return 0;
+        }
+        boolean rationed = kind == Attempt.Kind.WAIT && fallback.rationsWaits(servers.now());
+        return rationed || kind == Attempt.Kind.CLEANUP ? MAX_CONNECTIONS : Integer.MAX_VALUE;
+    }
+
+    private void sendQueued(Attempt attempt) {
+        if (!attempt.cluster.equals(servers.cluster())) {
+            attempt.replace();
+        } else if (stream != null && isStreaming()) {
+            stream.send(attempt);
+        } else {
+            sendRequest(attempt);
+        }
+    }
+
+    private Lane lane(Attempt attempt) {
+        return lanes.computeIfAbsent(attempt.kind, kind -> new Lane());
+    }
+
+    /** Only a stream that is bound to the cluster's ID keeps its lease IDs and tokens from another cluster. */
+    private static boolean suits(MultiplexStream stream, Servers.Cluster cluster) {
+        return stream.cluster.equals(cluster) && stream.clusterId.equals(cluster.id);
+    }
+
+    // Requests.
+
+    private void sendRequest(Attempt attempt) {
+        var request = new FutureTask<>(() -> exchange(attempt), null);
+        attempt.unary = true;
+        attempt.withdraw = () -> request.cancel(attempt.response.isCompletedExceptionally());
+        lane(attempt).requests++;
+        Threads.execute(request);
+    }
+
+    private void exchange(Attempt attempt) {
+        try {
+            Endpoint.Response response = endpoint.exchange(attempt.path, attempt.fields, attempt.cluster.id);
+            health.responded();
+            servers.observe(attempt.cluster, response.clusterId());
+            servers.succeed(attempt, response.body());
+        } catch (DistlockException e) {
+            boolean networkError = e.getCause() != null;
+            if (!networkError) {
+                health.responded();
+            }
+            if (e instanceof AttemptFailure failure && failure.showsOutage()) {
+                failQueued(attempt, failure);
+            }
+            servers.fail(attempt, e);
+        } catch (Throwable t) { // even an Error must reach the caller, who would otherwise wait in vain
+            attempt.response.completeExceptionally(t);
+        }
+    }
+
+    /** Lets the queued attempts try another endpoint, instead of failing here in turn. */
+    private void failQueued(Attempt failed, AttemptFailure failure) {
+        synchronized (servers) {
+            if (!failed.response.isDone()) {
+                fallback.requestFailed(servers.now());
+                failQueued(new AttemptFailure(AttemptFailure.Kind.UNSENT, failure.getMessage()));
+            }
+        }
+    }
+
+    private void failQueued(AttemptFailure failure) {
+        takeQueued().forEach(attempt -> servers.fail(attempt, failure));
+    }
+
+    private List<Attempt> takeQueued() {
+        List<Attempt> queued = new ArrayList<>();
+        for (Lane lane : lanes.values()) {
+            queued.addAll(lane.queued);
+            lane.queued.clear();
+        }
+        return queued;
+    }
+
+    // Silence.
+
+    /** Sends a health check on the stream, unless one is pending. */
+    void checkStream() {
+        if (stream != null && probe == null) {
+            sendProbe(stream);
+        }
+    }
+
+    /** Stops waiting for a stream that is still not open, although the server responds. */
+    void bypassStream() {
+        if (stream != null && !isStreaming()) {
+            fallback.activate(servers.now());
+            dispatch();
+        }
+    }
+
+    /**
+     * Fails the pending attempts of a silent endpoint, except renewals that it may still answer. A handshake on a new connection
+     * continues, because repeating it would only add to the load of a slow server.
+     */
+    void leave() {
+        boolean hadConnections = endpoint.dropIdleConnections();
+        List<Attempt> queued = takeQueued();
+        if (isStreaming() || hadConnections) {
+            retireStream();
+        }
+        var unsent = new AttemptFailure(AttemptFailure.Kind.UNSENT, "no response");
+        queued.forEach(attempt -> attempt.response.completeExceptionally(unsent));
+        var unanswered = new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "no response");
+        pending.stream().filter(attempt -> attempt.kind != Attempt.Kind.RENEWAL).toList().forEach(attempt -> attempt.response.completeExceptionally(unanswered));
+    }
+
+    /** Closes the stream once its attempts have ended. */
+    void retireStream() {
+        MultiplexStream retired = stream;
+        if (retired != null) {
+            forgetStream();
+            retired.retire();
+        }
+    }
+
+    // The stream.
+
+    @SuppressWarnings("FutureReturnValueIgnored")
+    private void sendProbe(MultiplexStream target) {
+        Attempt sent = new Attempt(this, target.cluster, servers.now(), "leases/keep-alive", Map.of());
+        probe = sent;
+        target.send(sent);
+        long timeout = isStreaming() ? Liveness.MAX_PATIENCE : Servers.ATTEMPT_TIMEOUT;
+        Scheduler.Task timer = Threads.schedule(timeout, () -> streamFailed(target, new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "no response")));
+        sent.response.whenComplete((body, failure) -> {
+            timer.cancel();
+            synchronized (servers) {
+                finished(sent);
+            }
+        });
+    }
+
+    /** Any answer shows that the stream works. The stream itself handles NOT_LEADER. */
+    private void probeAnswered(Attempt answered) {
+        probe = null;
+        answered.response.cancel(false);
+        health.liveness.measured(servers.now() - answered.sent);
+        if (isStreaming()) {
+            return;
+        }
+        openedAt = servers.now();
+        fallback.streamOpened();
+        dispatch();
+        pending.stream().filter(attempt -> attempt.unary && attempt.kind == Attempt.Kind.WAIT).toList().forEach(Attempt::replace);
+        servers.streamOpened();
+    }
+
+    private void forgetStream() {
+        Attempt unanswered = probe;
+        boolean wasStreaming = isStreaming();
+        stream = null;
+        probe = null;
+        openedAt = LeaseClock.NEVER;
+        if (unanswered != null) {
+            unanswered.response.cancel(false);
+        }
+        if (wasStreaming) {
+            servers.streamEnded();
+        }
+    }
+
+    /** Handles a message, before its answers. */
+    void received(MultiplexStream from, Json message) {
+        synchronized (servers) {
+            if (from.equals(stream)) {
+                health.streamResponded();
+            }
+        }
+        servers.observe(from.cluster, from.clusterId);
+        servers.pushed(from.cluster, message);
+    }
+
+    void answered(Attempt attempt, Json body, @Nullable DistlockException failure) {
+        synchronized (servers) {
+            if (attempt.equals(probe)) {
+                probeAnswered(attempt);
+                return;
+            }
+        }
+        if (failure == null) {
+            servers.succeed(attempt, body);
+        } else {
+            servers.fail(attempt, failure);
+        }
+    }
+
+    void sendOversized(Attempt attempt) {
+        synchronized (servers) {
+            if (!attempt.response.isDone()) {
+                sendRequest(attempt);
+            }
+        }
+    }
+
+    /** Replaces a stream that was opened with other credentials, or for another cluster. */
+    void streamOutdated(MultiplexStream outdated) {
+        synchronized (servers) {
+            if (outdated.equals(stream)) {
+                forgetStream();
+            }
+            List.of(outdated.close()).forEach(Attempt::replace);
+            dispatch();
+        }
+    }
+
+    void streamFailed(MultiplexStream failed, AttemptFailure failure) {
+        synchronized (servers) {
+            if (failed.equals(stream)) {
+                learnFrom(failure);
+            }
+            List.of(failed.close()).forEach(attempt -> servers.fail(attempt, failure));
+            dispatch();
+        }
+    }
+
+    /** Forgets the stream, and decides whether requests might do better than another one. They also report any error exactly. */
+    private void learnFrom(AttemptFailure failure) {
+        long now = servers.now();
+        boolean hasWorked = isStreaming() && now - openedAt >= MIN_LIFETIME;
+        forgetStream();
+        if (hasWorked) {
+            fallback.resetPause();
+            return;
+        }
+        boolean cannotConnect = failure.kind == AttemptFailure.Kind.UNSENT && failure.isConnectionFailure();
+        if (cannotConnect && !fallback.isActive()) {
+            failQueued(failure);
+            return;
+        }
+        fallback.streamFailed(now, failure.reason().equals(AttemptFailure.NO_STREAM));
+    }
+}
