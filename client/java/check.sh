@@ -1,5 +1,6 @@
 #!/bin/sh
 # Compiles all modules with their static analysis, and runs their fast tests and the conformance suite.
+# FULL=1 adds the suite's scenarios with silent servers, and also runs it without the stream and through nginx.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to put the conformance binary} binary=${2:?the distlock binary to test with}
@@ -19,8 +20,21 @@ java="java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xlog:disab
 $java -XX:ArchiveClassesAtExit="$tools/program.jsa" -Ddistlock.binary="$binary" io.github.distlock.Warmup >/dev/null
 
 # The cases that share a JVM run separately from those that start one, so that neither starves the other on a loaded machine.
+conform() {
+	mode=$1
+	shift
+	for selection in -test.run -test.skip; do
+		"$tools/conformance" $selection TestConformance/shared -test.timeout 5m -test.parallel 4 -http "$@" \
+			-program "$java -XX:SharedArchiveFile=$tools/program.jsa io.github.distlock.ConformanceProgram $mode"
+	done
+}
+
 cd ../conformance
-for selection in -test.run -test.skip; do
-	"$tools/conformance" $selection TestConformance/shared -test.timeout 5m -test.parallel 4 -http -without fork,silence \
-		-program "$java -XX:SharedArchiveFile=$tools/program.jsa io.github.distlock.ConformanceProgram"
-done
+if test -z "${FULL:-}"; then
+	conform '' -without fork,silence
+	exit
+fi
+conform '' -without fork
+conform --unary -without fork
+conform '' -without fork -nginx upgrade
+conform '' -without fork -nginx plain

@@ -83,12 +83,12 @@ class SecurityTest {
     }
 
     @Test
-    void rotatedTokenKeepsHoldAndQueuePosition() throws Exception {
+    void rotatedTokenKeepsHoldAndQueuePositionWithoutAStream() throws Exception {
         Path file = write("jwt", jwt(3600), "rw-r--r--");
         var suspension = new Suspension();
         var warned = new CountDownLatch(1);
         var raw = new Endpoint(url(), new Credentials(null, dir.resolve("ca.crt"), dir.resolve("billing.crt"), dir.resolve("billing.key")));
-        try (var client = secure().tokenFile(file).clock(suspension.clock).onWarning(warning -> warned.countDown()).build();
+        try (var client = secure().unary(true).tokenFile(file).clock(suspension.clock).onWarning(warning -> warned.countDown()).build();
                 var other = secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build()) {
             Hold hold = client.acquire("rotation", OPTIONS);
             var first = new Background<>(() -> client.acquire("rotation", OPTIONS));
@@ -106,6 +106,23 @@ class SecurityTest {
             other.recall(other.holders("rotation").get(0), Duration.ofHours(1), "");
             suspension.add(Duration.ofMinutes(1));
             hold.recalled().get();
+            hold.close();
+            assertTrue(first.result().isHeld());
+        }
+    }
+
+    @Test
+    void rotatedTokenKeepsHoldAndQueuePosition() throws Exception {
+        Path file = write("streamed", jwt(3600), "rw-r--r--");
+        var raw = new Endpoint(url(), new Credentials(null, dir.resolve("ca.crt"), dir.resolve("billing.crt"), dir.resolve("billing.key")));
+        try (var client = secure().tokenFile(file).build();
+                var other = secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build()) {
+            Hold hold = client.acquire("streamed", OPTIONS);
+            var first = new Background<>(() -> client.acquire("streamed", OPTIONS));
+            Background.awaitWaiters(raw, "streamed", 1);
+            new Background<>(() -> other.acquire("streamed", OPTIONS));
+            Background.awaitWaiters(raw, "streamed", 2);
+            Files.writeString(file, jwt(7200));
             hold.close();
             assertTrue(first.result().isHeld());
         }

@@ -9,6 +9,7 @@ import com.sun.net.httpserver.HttpExchange;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -31,7 +32,7 @@ class ServersTest {
                 var unrelated = new FakeServer(exchange -> FakeServer.respond(exchange, 404, "not found"));
                 var client = Distlock.builder(hangsUp.url(), follower.url(), unrelated.url(), SERVER.url()).build()) {
             assertTrue(client.acquire("skips", OPTIONS).isHeld());
-            assertEquals(List.of("/v1/locks/acquire"), unrelated.paths);
+            assertEquals(1, Collections.frequency(unrelated.paths, "/v1/locks/acquire"));
         }
     }
 
@@ -46,9 +47,9 @@ class ServersTest {
             var waiter = new Background<>(() -> client.acquire("silent", OPTIONS));
             Background.awaitWaiters(raw, "silent", 1);
             route.partition();
-            other.recall(other.holders("silent").get(0), Duration.ofHours(1), "only a renewal reports this");
+            other.recall(other.holders("silent").get(0), Duration.ofHours(1), "the silent route cannot push this");
             suspension.add(Duration.ofMinutes(1));
-            assertEquals("only a renewal reports this", hold.recalled().get().reason());
+            assertEquals("the silent route cannot push this", hold.recalled().get().reason());
             hold.close();
             suspension.add(Duration.ofSeconds(5));
             assertTrue(waiter.result().isHeld());

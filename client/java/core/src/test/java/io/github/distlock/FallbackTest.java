@@ -1,0 +1,50 @@
+package io.github.distlock;
+
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Test;
+
+/** Tests the choice between a stream and requests in virtual time. */
+class FallbackTest {
+    private static final long SECOND = TimeUnit.SECONDS.toNanos(1);
+    private static final long JUST_HEARD = Long.MAX_VALUE;
+
+    private final Fallback fallback = new Fallback();
+
+    @Test
+    void refusalFreesAllWaitsAndIsRetriedAfterAGrowingPause() {
+        for (long pause : new long[] {1, 2, 4, 8, 16, 30, 30}) {
+            fallback.streamFailed(0, true);
+            assertTrue(fallback.isActive());
+            assertFalse(fallback.rationsWaits(0));
+            assertFalse(fallback.allowsDial(pause * SECOND / 2 - 1, JUST_HEARD));
+            assertTrue(fallback.allowsDial(pause * SECOND, JUST_HEARD));
+        }
+    }
+
+    @Test
+    void outageKeepsWaitsRationedAndThePauseShort() {
+        for (long now = 0; now < 60 * SECOND; now += SECOND) {
+            fallback.streamFailed(now, false);
+            fallback.requestFailed(now);
+            assertTrue(fallback.rationsWaits(now + SECOND));
+            assertTrue(fallback.allowsDial(now + SECOND / 2, JUST_HEARD));
+        }
+    }
+
+    @Test
+    void rationingEndsIfOnlyStreamsFail() {
+        fallback.streamFailed(0, false);
+        fallback.streamFailed(SECOND, false);
+        assertFalse(fallback.rationsWaits(Fallback.RATIONING));
+    }
+
+    @Test
+    void unreachableEndpointGetsNoFurtherStreams() {
+        fallback.streamFailed(SECOND, false);
+        assertFalse(fallback.allowsDial(60 * SECOND, 0));
+        assertTrue(fallback.allowsDial(60 * SECOND, 2 * SECOND));
+    }
+}

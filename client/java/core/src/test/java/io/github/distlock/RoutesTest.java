@@ -1,0 +1,102 @@
+package io.github.distlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.net.InetAddress;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+/** Tests the choice of endpoints, on a clock that stands still. */
+class RoutesTest {
+    private static final long SLOW = 1_000_000_000;
+
+    /** It serves every endpoint, under a path that names it. */
+    @AutoClose
+    private final FakeServer server = new FakeServer(exchange -> FakeServer.respond(exchange, 503, "{'code': 14, 'reason': 'NOT_LEADER'}"));
+    private final Servers servers = new Servers(endpoints("a", "b", "c", "d"), false, new LeaseClock(() -> 0, () -> 0, () -> 0), () -> { });
+    private final Routes routes = new Routes(servers, endpoints("a", "b", "c", "d"));
+
+    RoutesTest() throws Exception {}
+
+    @Test
+    void connectedEndpointsGoFirstAndSilentOnesAreOnlyChecked() {
+        synchronized (servers) {
+            health(1).silent = true;
+            health(3).heard = 0;
+            assertEquals(List.of(3, 2, 3, 0, 2), Stream.generate(this::failOver).limit(5).toList());
+            assertEquals(List.of(1), checked());
+        }
+    }
+
+    @Test
+    void quickRenewalsConnectToTwoStandbys() {
+        synchronized (servers) {
+            routes.renewed(0);
+            assertEquals(List.of(1), checked());
+            health(1).heard = 0;
+            routes.renewed(SLOW);
+            assertEquals(List.of(1), checked());
+            routes.renewed(0);
+            health(2).heard = 0;
+            routes.renewed(0);
+            assertEquals(List.of(1, 2), checked());
+        }
+    }
+
+    @Test
+    void renewalTriesEachEndpointWithoutAPauseAndThenAwaitsAnElection() {
+        for (int i = 0; i < 4; i++) {
+            Attempt renewal = servers.send("leases/keep-alive", Map.of(), null, LeaseClock.NEVER);
+            long pause = servers.maxRenewalPause(renewal, renewal.response.handle((body, failure) -> DistlockException.unwrap(failure)).join());
+            assertEquals(i < 3, pause == 0, "attempt " + i + " is retried at once");
+            assertTrue(pause < SLOW, "attempt " + i + " is retried quickly");
+        }
+    }
+
+    @Test
+    void lookupsAddAndRemoveEndpointsExceptTheCurrentOne() {
+        synchronized (servers) {
+            routes.setAddresses(endpoints("a", "e", "f"));
+            assertEquals(List.of(1, 2, 3, 4), Stream.generate(this::failOver).limit(4).toList());
+            routes.setAddresses(List.of());
+            assertEquals(5, routes.all().size());
+            assertEquals(0, failOver());
+            routes.setAddresses(List.of());
+            assertEquals(4, routes.all().size());
+        }
+    }
+
+    @Test
+    void onlyPlainNamesWithTheirOwnPortAreExpanded() throws Exception {
+        assertTrue(Addresses.mayExpand("http://locks.test:50080"));
+        for (String url : List.of("https://locks.test:50080", "http://locks.test", "http://locks.test:8080/a", "http://127.0.0.1:1", "http://[::1]:1")) {
+            assertFalse(Addresses.mayExpand(url), url);
+        }
+        InetAddress first = InetAddress.getByName("127.0.0.1");
+        InetAddress ipv6 = InetAddress.getByName("::1");
+        assertEquals(List.of(), Addresses.urls(new InetAddress[] {first, ipv6}, 1));
+        assertEquals(List.of("http://127.0.0.1:1", "http://127.0.0.2:1"), Addresses.urls(new InetAddress[] {first, ipv6, InetAddress.getByName("127.0.0.2")}, 1));
+    }
+
+    private List<Endpoint> endpoints(String... names) {
+        return Stream.of(names).map(name -> new Endpoint(server.url() + "/" + name, new Credentials(null, null, null, null))).toList();
+    }
+
+    private Health health(int index) {
+        return routes.all().get(index).health;
+    }
+
+    private int failOver() {
+        routes.failed(routes.current(), "failed");
+        return routes.all().indexOf(routes.current());
+    }
+
+    private List<Integer> checked() {
+        return Stream.of(0, 1, 2, 3).filter(index -> health(index).checkedAt == 0).toList();
+    }
+}
