@@ -246,7 +246,7 @@ final class Servers {
         }
         if (attempt.unary) {
             route.health.lastSilence = now();
-            route.endpoint.dropIdleConnections();
+            routes.all().forEach(each -> each.endpoint.dropIdleConnections()); // a firewall forgets all of them at once
         }
         // A call's last attempt may get only a moment, which says less than the endpoint's previous failure.
         boolean brief = now() - attempt.sent < BRIEF_ATTEMPT;
