@@ -15,8 +15,11 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.StringJoiner;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
@@ -76,6 +79,7 @@ final class Endpoint {
     }
 
     /** Opens the WebSocket for a stream. The JDK completes the handshake on the common pool, so no call may depend on it. */
+    @SuppressWarnings("FutureReturnValueIgnored")
     WebSocket openSocket(Credentials.Identity identity, String clusterId, WebSocket.Listener listener) throws InterruptedException {
         WebSocket.Builder builder = client(identity.context()).newWebSocketBuilder().connectTimeout(HANDSHAKE_TIMEOUT);
         if (identity.token() != null) {
@@ -84,11 +88,15 @@ final class Endpoint {
         if (!clusterId.isEmpty()) {
             builder.header("Distlock-Cluster", clusterId);
         }
+        CompletableFuture<WebSocket> handshake = builder.buildAsync(URI.create("ws" + url.substring("http".length()) + "/v1/stream"), listener);
         try {
-            WebSocket socket = builder.buildAsync(URI.create("ws" + url.substring("http".length()) + "/v1/stream"), listener).get();
+            WebSocket socket = handshake.get(2 * HANDSHAKE_TIMEOUT.toNanos(), TimeUnit.NANOSECONDS);
             dialLimit.reset();
             hasResponded = true;
             return socket;
+        } catch (TimeoutException e) {
+            handshake.thenAccept(WebSocket::abort);
+            throw new AttemptFailure(AttemptFailure.Kind.UNSENT, "no response");
         } catch (ExecutionException e) {
             if (e.getCause() instanceof WebSocketHandshakeException refusal) {
                 throw Failures.fromUpgrade(refusal.getResponse().statusCode());

@@ -33,7 +33,7 @@ final class Fallback {
 
     /** An endpoint that has not been heard since its stream failed gets no second kind of dial. */
     boolean allowsDial(long now, long heard) {
-        return !active || (now >= nextDial && heard > failedAt);
+        return now >= nextDial && heard > failedAt;
     }
 
     /** Stops waiting for a stream, which may still open. */

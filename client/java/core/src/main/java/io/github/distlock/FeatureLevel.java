@@ -1,6 +1,8 @@
 package io.github.distlock;
 
 import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
 /** Keeps a request from a cluster that lacks one of its features. An older leader would ignore the field and report success. */
@@ -24,9 +26,15 @@ final class FeatureLevel {
     private static void require(Session session, Call call, int needed, String feature) throws InterruptedException {
         long giveUp = Math.min(session.now() + PATIENCE, call.deadline - 2 * PAUSE);
         while (session.servers.cluster().level < needed) {
-            Call.Reply status = call.invoke("cluster/status", Map.of(), null);
-            long level = status.body().number("level");
-            status.attempt().cluster.level = level;
+            Servers.Cluster cluster = session.servers.cluster();
+            CompletableFuture<Boolean> previous = Objects.requireNonNull(cluster.levelRequest.get());
+            var request = new CompletableFuture<Boolean>();
+            boolean isOwnTurn = previous.isDone() && cluster.levelRequest.compareAndSet(previous, request);
+            if (!isOwnTurn) { // otherwise a burst of acquisitions would take a connection each
+                call.awaitCompletion(previous);
+                continue;
+            }
+            long level = fetch(call, request);
             if (level >= needed) {
                 continue;
             }
@@ -35,6 +43,17 @@ final class FeatureLevel {
                 throw new DistlockException("LEVEL_TOO_LOW", message);
             }
             call.sleep(PAUSE);
+        }
+    }
+
+    private static long fetch(Call call, CompletableFuture<Boolean> done) throws InterruptedException {
+        try {
+            Call.Reply status = call.invoke("cluster/status", Map.of(), null);
+            long level = status.body().number("level");
+            status.attempt().cluster.level = level;
+            return level;
+        } finally {
+            done.complete(true);
         }
     }
 }

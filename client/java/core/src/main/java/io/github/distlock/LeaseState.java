@@ -201,13 +201,6 @@ final class LeaseState implements Renewer.Listener {
         }
     }
 
-    /** Sends a renewal that awaits a response or a retry again, because the client has moved to another server. */
-    void repeatPendingRenewal() {
-        if (renewing) {
-            refresh();
-        }
-    }
-
     @Override
     public void renewed(long sent, Json result) {
         enforceDeadline();

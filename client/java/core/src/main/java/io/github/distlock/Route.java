@@ -92,8 +92,7 @@ final class Route {
         if (stream != null && isStreaming() && !suits(stream, servers.cluster())) {
             streamOutdated(stream);
         }
-        boolean needsStream = stream == null && servers.usesStreams() && pending.stream().anyMatch(attempt -> MultiplexStream.FIELDS.containsKey(attempt.path));
-        if (needsStream && fallback.allowsDial(servers.now(), health.heard)) {
+        if (stream == null && needsStream()) {
             stream = new MultiplexStream(this, endpoint, servers.cluster());
             sendProbe(stream);
             stream.start();
@@ -106,6 +105,16 @@ final class Route {
                 sendQueued(attempt);
             }
         }
+    }
+
+    private boolean needsStream() {
+        if (!servers.usesStreams()) {
+            return false;
+        }
+        if (!fallback.isActive()) {
+            return lanes.values().stream().anyMatch(lane -> !lane.queued.isEmpty());
+        }
+        return fallback.allowsDial(servers.now(), health.heard) && pending.stream().anyMatch(attempt -> MultiplexStream.FIELDS.containsKey(attempt.path));
     }
 
     private int connectionLimit(Attempt.Kind kind) {

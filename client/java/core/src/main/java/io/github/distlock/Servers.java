@@ -3,7 +3,9 @@ package io.github.distlock;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -29,6 +31,8 @@ final class Servers {
         volatile String id = "";
         /** The last feature level that it reported. */
         volatile long level;
+        /** Completes when the pending request for that level has ended. */
+        final AtomicReference<CompletableFuture<Boolean>> levelRequest = new AtomicReference<>(CompletableFuture.completedFuture(true));
     }
 
     /** Receives the events that concern leases. It is called without the monitor. */

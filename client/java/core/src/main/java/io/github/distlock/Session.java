@@ -154,7 +154,7 @@ final class Session implements Servers.Listener {
 
     @Override
     public synchronized void serverLeft() {
-        List.copyOf(leases).forEach(LeaseState::repeatPendingRenewal);
+        List.copyOf(leases).forEach(LeaseState::refresh);
     }
 
     @Override

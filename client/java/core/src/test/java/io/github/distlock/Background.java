@@ -27,6 +27,12 @@ final class Background<T> {
         return assertThrows(ExecutionException.class, task::get).getCause();
     }
 
+    void awaitParked() throws InterruptedException {
+        while (thread.getState() != Thread.State.WAITING && thread.getState() != Thread.State.TIMED_WAITING) {
+            Thread.sleep(1);
+        }
+    }
+
     Background<T> interrupt() {
         thread.interrupt();
         return this;

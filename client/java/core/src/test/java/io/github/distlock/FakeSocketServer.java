@@ -68,6 +68,8 @@ final class FakeSocketServer implements AutoCloseable {
     final class Connection {
         final Map<String, String> headers = new HashMap<>();
         final Socket socket;
+        /** While this is set, health checks get no answer. */
+        volatile boolean silent;
         private final DataInputStream in;
         private final DataOutputStream out;
 
@@ -119,7 +121,7 @@ final class FakeSocketServer implements AutoCloseable {
                 operations.add(received);
             } else if (leaderless) {
                 send("{'answers': [{'id': 0, 'failure': {'code': 14, 'reason': 'NOT_LEADER'}}]}");
-            } else {
+            } else if (!silent) {
                 received.answer("{}");
             }
         }

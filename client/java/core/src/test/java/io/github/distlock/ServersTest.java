@@ -57,6 +57,20 @@ class ServersTest {
     }
 
     @Test
+    void waitersShareOneConnection() throws Exception {
+        var raw = new Endpoint(SERVER.url(), new Credentials(null, null, null, null));
+        try (var route = new TcpProxy(SERVER); var client = Distlock.builder(route.url()).build()) {
+            client.acquire("crowded", OPTIONS);
+            for (int i = 0; i < 100; i++) {
+                new Background<>(() -> client.acquire("crowded", OPTIONS));
+            }
+            Background.awaitWaiters(raw, "crowded", 100);
+            // On a loaded machine, health checks and rationed waits may have added a few.
+            assertTrue(route.connections() < 50, route.connections() + " connections");
+        }
+    }
+
+    @Test
     void stalledBodyTimesOut() throws Exception {
         try (var stalling = new FakeServer(exchange -> {
             exchange.sendResponseHeaders(200, 100);

@@ -3,6 +3,7 @@ package io.github.distlock;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.distlock.FakeSocketServer.Operation;
@@ -148,6 +149,31 @@ class StreamTest {
         for (int i = 0; i < Route.MAX_CONNECTIONS; i++) {
             server.requests.take();
         }
+    }
+
+    @Test
+    void acquisitionsShareTheRequestForTheFeatureLevel() throws Exception {
+        Distlock client = connect(builder());
+        for (int i = 0; i < 20; i++) {
+            new Background<>(() -> client.acquire("a", LockOptions.defaults().holdAtMost(HOUR))).awaitParked();
+        }
+        server.requests.take();
+        acquire(client);
+        server.next("acquire");
+        assertEquals(List.of(), List.copyOf(server.requests));
+    }
+
+    @Test
+    void silentStreamIsReplacedAndItsRenewalRepeated() throws Exception {
+        var waiter = acquire(connect(builder()));
+        Operation request = server.next("acquire");
+        request.answer(GRANT);
+        waiter.result();
+        step.set(Duration.ofMillis(1).toNanos()); // a renewal is delayed slightly while another is pending
+        request.connection().silent = true;
+        request.connection().send("{'recalls': [{'leaseId': 3, 'token': 7}]}");
+        assertSame(request.connection(), server.next("keepAlive").connection());
+        assertNotSame(request.connection(), server.next("keepAlive").connection());
     }
 
     @Test

@@ -32,6 +32,11 @@ public final class TcpProxy implements AutoCloseable {
         return "http://127.0.0.1:" + listener.getLocalPort();
     }
 
+    /** Returns how many connections it has accepted. */
+    public int connections() {
+        return sockets.size() / 2;
+    }
+
     /** Drops all traffic, but leaves the connections open. */
     public void partition() {
         partitioned = true;
