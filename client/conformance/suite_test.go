@@ -198,6 +198,8 @@ func (c testCase) condition(text string) (bool, error) {
 		return c.virtual, nil
 	case "stream":
 		return c.transport == "stream", nil
+	case "nginx": // it dials a member for each request, so the members cannot count the client's dials
+		return *nginx != "", nil
 	case "probes": // the client may send renewals to test a new stream and to move its leases there
 		return *program != "", nil
 	case "cancel", "endpoints", "fork", "jump", "silence":
