@@ -1,10 +1,10 @@
 // Builds dist. npm runs this script before it packs the package or installs it from a checkout.
 import { execFileSync, execSync } from "node:child_process";
-import { existsSync, rmSync } from "node:fs";
+import { copyFileSync, existsSync, rmSync } from "node:fs";
 
 // npm does not install the build tools of a directory that another project depends on. The outer
 // command's settings, such as its prefix, must not reach the inner one.
-if (!existsSync("node_modules/esbuild")) {
+if (!existsSync("node_modules/esbuild") || !existsSync("node_modules/ws")) {
   execSync("npm ci --prefix . --global=false --include=dev --ignore-scripts --no-audit --no-fund", { stdio: ["ignore", 2, 2] });
 }
 const { buildSync } = await import("esbuild");
@@ -16,8 +16,12 @@ rmSync("dist/worker", { recursive: true });
 // The worker is embedded as a string, so that bundlers have no second file to find. The guards'
 // SQL and Lua come straight from the Go packages.
 const common = { bundle: true, platform: "node", target: "node20", loader: { ".sql": "text", ".lua": "text" } };
-const [worker] = buildSync({ ...common, entryPoints: ["src/worker/main.ts"], write: false }).outputFiles;
-const library = { ...common, entryPoints: ["src/index.ts"], define: { WORKER_SOURCE: JSON.stringify(worker.text) } };
+// It includes ws, without that library's optional native add-ons.
+const withoutAddOns = { "process.env.WS_NO_BUFFER_UTIL": "true", "process.env.WS_NO_UTF_8_VALIDATE": "true" };
+const [worker] = buildSync({ ...common, entryPoints: ["src/worker/main.ts"], define: withoutAddOns, write: false }).outputFiles;
+copyFileSync("node_modules/ws/LICENSE", "dist/LICENSE.ws");
+const banner = { js: "/*! Includes ws (MIT License); see LICENSE.ws in @distlock/client. */" };
+const library = { ...common, banner, entryPoints: ["src/index.ts"], define: { WORKER_SOURCE: JSON.stringify(worker.text) } };
 
 // Node loads index.js for both import and require, so a program has one copy of each error class.
 // Only bundlers use index.mjs.

@@ -29,7 +29,7 @@ import { Tenure } from "./tenure.js";
 import { Thread } from "./thread.js";
 import * as validate from "./validate.js";
 
-const CLIENT_OPTIONS = ["owner", "timeout", "tls", "tokenFile", "onWarning"] as const;
+const CLIENT_OPTIONS = ["owner", "timeout", "tls", "tokenFile", "unary", "onWarning"] as const;
 
 /** Ends the thread of a client that was dropped without close. */
 const dropped = new FinalizationRegistry((thread: Thread) => void thread.closeWhenIdle());
@@ -46,7 +46,7 @@ export class Distlock implements AsyncDisposable {
   constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
     const urls = validate.endpoints(endpoints === undefined ? DEFAULT_URL : endpoints);
     validate.options(options, CLIENT_OPTIONS);
-    const { owner = `${hostname()}:${process.pid}`, timeout = "10s", tls, tokenFile, onWarning = emitWarning } = options;
+    const { owner = `${hostname()}:${process.pid}`, timeout = "10s", tls, tokenFile, unary = false, onWarning = emitWarning } = options;
     if (tls !== undefined) validate.options(tls, ["ca", "cert", "key"], "tls");
     validate.callback("onWarning", onWarning);
     this.#owner = validate.text("owner", owner, 256);
@@ -56,6 +56,7 @@ export class Distlock implements AsyncDisposable {
       timeout: validate.duration("timeout", timeout, 1),
       tls: tls && { ca: filePath("tls.ca", tls.ca), cert: filePath("tls.cert", tls.cert), key: filePath("tls.key", tls.key) },
       tokenFile: filePath("tokenFile", tokenFile),
+      unary: validate.flag("unary", unary),
     };
     new Credentials(this.#config).check();
     const warning = endpoints === undefined && ignoredVariable();
@@ -175,7 +176,7 @@ export class Distlock implements AsyncDisposable {
     });
   }
 
-  /** Ends holds immediately. Their holders rely on the lock until their next renewal. */
+  /** Ends holds immediately. Their holders rely on the lock until they are notified. */
   async forceRelease(name: string, options: ForceReleaseOptions = {}): Promise<void> {
     validate.options(options, ["token", "by", "reason", "signal"]);
     const reason = validate.text("reason", options.reason ?? "") || undefined;

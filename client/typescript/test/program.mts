@@ -1,4 +1,4 @@
-// The conformance program (see client/conformance): node program.mjs URL.
+// The conformance program (see client/conformance): node program.mjs [--unary] URL.
 
 import { once } from "node:events";
 import { syncBuiltinESMExports } from "node:module";
@@ -46,7 +46,12 @@ class Program {
   readonly client: Distlock;
 
   constructor(endpoint?: string) {
-    this.client = new Distlock(endpoint, { owner: "client", timeout: "5s", onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)) });
+    this.client = new Distlock(endpoint, {
+      owner: "client",
+      timeout: "5s",
+      unary: process.argv.includes("--unary"),
+      onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)),
+    });
   }
 }
 

@@ -5,8 +5,9 @@ import { now } from "../clock.js";
 import { formatDuration, parseDuration } from "../duration.js";
 import { DistlockError, LevelTooLowError, LostError, NotAcquiredError, NotHeldError } from "../errors.js";
 import type { AcquireArgs, Grant } from "../messages.js";
+import { Backoff, MIN_QUEUED } from "./backoff.js";
 import { type Context, randomRequestId } from "./context.js";
-import { isDefinite, lostFrom } from "./failure.js";
+import { isDefinite, lostFrom, type Transient } from "./failure.js";
 import { Hold } from "./hold.js";
 import { type LeaseReport, LeaseState } from "./lease.js";
 import { HoldLimit } from "./limit.js";
@@ -17,6 +18,8 @@ import type { Waiter } from "./waiters.js";
 
 /** How long after the end of a wait the client still tries to get the server's answer. */
 const ANSWER_GRACE = 2000;
+/** The part of that time which the search for a server cannot add to the wait. */
+const MIN_ANSWER_GRACE = 250;
 /** How long one attempt stays parked. A new one recovers a response that was lost on a silently dropped connection. */
 const MAX_PARKED = 20_000;
 /** The shortest time for which the client retries the report of an unused grant, because the grant may come late. */
@@ -30,7 +33,11 @@ export class Acquisition implements Waiter {
   readonly #args: AcquireArgs;
   readonly #lease?: LeaseState;
   readonly #call: AbortController;
-  readonly #waitEnd: number;
+  #waitEnd: number;
+  /** No attempt has reached a leader, so the wait has not begun. */
+  #searching = true;
+  /** Whether the current attempt waits on the stream. */
+  #streaming = false;
   /** How often a waiting request is maintained. */
   readonly #interval: number;
   #deadline: number;
@@ -40,6 +47,7 @@ export class Acquisition implements Waiter {
   /** When the request's first attempt was sent, and what was known about its explicit lease then. */
   #requested = 0;
   #before?: LeaseReport;
+  #pushesBefore = 0;
   #progress = { delivered: false };
   #granted = false;
   /** The delivery of the request's abandon, once it has started. */
@@ -75,6 +83,7 @@ export class Acquisition implements Waiter {
     this.#call.signal.addEventListener("abort", () => this.interrupt());
     const timer = this.#args.wait > 0 ? setInterval(() => void this.#maintain(), this.#interval) : undefined;
     this.#immediate = this.#args.wait === 0 || this.#context.waiters.isCrowdedOut(this.name);
+    this.#context.servers.noteTtl(lease?.ttl ?? this.#args.ttl);
     try {
       if (this.#args.replace) {
         this.#args.fields.metadata = await recordReplaced(this.#context, this.#args, { deadline: this.#deadline, signal: this.#call.signal });
@@ -127,7 +136,7 @@ export class Acquisition implements Waiter {
     const position = await this.#position();
     const outdated = ids !== this.#ids || attempt !== this.#attempt || this.#immediate || this.#granted;
     if (outdated || !position || position === "attached") return;
-    if (waiters.hasConnection(this)) {
+    if (this.#streaming || waiters.hasConnection(this)) {
       // The first time, the attempt or its response may merely be in flight.
       if (this.#detached === attempt) this.interrupt();
       this.#detached = attempt;
@@ -163,6 +172,7 @@ export class Acquisition implements Waiter {
       if (this.#lease) this.#lease.check();
       else hold.lease.start();
       hold.publish();
+      if (!reply.streamed && !this.#lease && this.#context.servers.isStreaming) hold.lease.refresh();
       return { hold, grant };
     } catch (error) {
       hold?.discard();
@@ -197,17 +207,22 @@ export class Acquisition implements Waiter {
   }
 
   async #sendAttempts(): Promise<Reply<{ hold: Grant }>> {
-    const { waiters } = this.#context;
-    if (!this.#immediate) waiters.add(this);
+    const { servers, waiters } = this.#context;
+    const backoff = new Backoff();
     for (;;) {
+      const opening = servers.awaitStream("locks/acquire", this.#deadline, this.#call.signal);
+      if (opening) await opening;
       this.#call.signal.throwIfAborted();
+      if (this.#immediate) return this.#send(false, this.#call.signal);
+      this.#streaming = servers.isStreaming;
+      if (this.#streaming) waiters.remove(this);
+      else waiters.add(this);
       const { signal } = (this.#interrupt = new AbortController());
       try {
-        if (this.#immediate) return await this.#send(false, this.#call.signal);
-        if (waiters.hasConnection(this)) return await this.#send(true, signal);
+        if (this.#streaming || waiters.hasConnection(this)) return await this.#send(true, signal, backoff);
         await this.#idle(signal);
       } catch (error) {
-        if (error !== signal.reason) throw error;
+        if (error !== signal.reason && error !== INTERRUPTED) throw error;
       }
     }
   }
@@ -224,16 +239,54 @@ export class Acquisition implements Waiter {
     waitEnd.clear();
   }
 
-  #send(wait: boolean, signal: AbortSignal): Promise<Reply<{ hold: Grant }>> {
+  #send(wait: boolean, signal: AbortSignal, backoff?: Backoff): Promise<Reply<{ hold: Grant }>> {
     const { servers, waiters } = this.#context;
-    const onSent = wait ? () => waiters.sent(this) : undefined;
-    const options = { deadline: this.#deadline, signal, lane: wait ? "wait" : "call", onSent, cluster: this.#lease?.cluster, progress: this.#progress } as const;
-    return servers.call("locks/acquire", () => this.#nextAttempt(wait), options);
+    return servers.call("locks/acquire", () => this.#nextAttempt(wait), {
+      deadline: this.#deadline,
+      signal,
+      backoff,
+      lane: wait ? "wait" : "call",
+      cluster: this.#lease?.cluster,
+      progress: this.#progress,
+      onSent: wait ? () => waiters.sent(this) : undefined,
+      onFailure: (failure) => this.#attemptFailed(failure),
+    });
+  }
+
+  #attemptFailed({ reason, unsent, silent, silentSince }: Transient): void {
+    const wasUnheard = silent && silentSince <= this.#attemptSent;
+    const hadNoLeader = reason === "NOT_LEADER" && now() - this.#attemptSent < MIN_QUEUED;
+    const wasNotDelivered = unsent && reason === "";
+    if (wasUnheard || hadNoLeader || wasNotDelivered) this.#restartWait();
+    else this.#searching = false;
+  }
+
+  /** Keeps the search for a server from counting as waiting. The deadline stays. */
+  #restartWait(): void {
+    if (!this.#searching || this.#args.wait === 0) return;
+    this.#waitEnd = Math.max(this.#waitEnd, Math.min(now() + this.#args.wait, this.#deadline - MIN_ANSWER_GRACE));
+  }
+
+  /** Detects that a limited wait went into a forgotten connection, which a health check on another one would miss. */
+  async #checkDelivery(): Promise<void> {
+    const { servers, waiters } = this.#context;
+    const [attempt, sent] = [this.#attempt, this.#attemptSent];
+    if (!waiters.hasConnection(this) || (await this.#position()) !== "unknown") return;
+    if (attempt !== this.#attempt || !waiters.hasConnection(this)) return;
+    servers.current.closeIdle(sent);
+    this.#restartWait();
+    this.interrupt();
   }
 
   #nextAttempt(wait: boolean): object {
+    const { servers } = this.#context;
+    if (wait && this.#streaming && !servers.isStreaming) throw INTERRUPTED; // Waiters must assign it a connection
     this.#attemptSent = now();
-    if (this.#attempt === 0) [this.#requested, this.#before] = [this.#attemptSent, this.#lease?.report];
+    if (this.#attempt === 0) {
+      [this.#requested, this.#before, this.#pushesBefore] = [this.#attemptSent, this.#lease?.report, this.#lease?.pushCount ?? 0];
+      const mayBeCutShort = wait && !this.#streaming && !this.#lease && this.#waitEnd < Infinity;
+      if (mayBeCutShort) setTimeout(() => void this.#checkDelivery(), servers.silencePolicy.timeout / 2);
+    }
     this.#attempt += this.#context.waiters.isVisiting(this) ? 2 : 1; // leaves a lower number for confirm
     return this.#fields(wait, this.#attempt);
   }
@@ -259,12 +312,13 @@ export class Acquisition implements Waiter {
   #isDoubtful({ body: { hold: grant }, sent }: Reply<{ hold: Grant }>): boolean {
     const [lease, before, time] = [this.#lease, this.#before, now()];
     if (grant.holdAtMost && time - this.#requested > parseDuration(grant.holdAtMost) / 16) return true;
+    if (!lease && this.#context.pushes.overtook(grant.leaseId)) return true;
     // A retry's response does not report a recall that has shortened the implicit lease.
     if (!lease || !before) return this.#attempt > 1 || time - sent > this.#args.ttl / 4;
     const { report } = lease;
     const nearDeadline = before.expiry - time < lease.ttl / 2;
     const recalled = report.recalls.get(grant.token)?.holdLimit === false;
-    return nearDeadline || recalled || report.lostCount > before.lostCount;
+    return nearDeadline || recalled || report.lostCount > before.lostCount || lease.pushCount > this.#pushesBefore;
   }
 
   /** Waits until a renewal has vouched for the hold or ended it. */
@@ -288,14 +342,14 @@ export class Acquisition implements Waiter {
     const message = this.#context.servers.reportSilence();
     if (message) this.#context.post({ type: "warning", id: 0, warning: { kind: "no-server", message, names: [] } });
     if (this.#attempt === 0 || this.#granted) return;
-    if (now() - this.#attemptSent > MAX_PARKED) this.interrupt();
+    if (!this.#streaming && now() - this.#attemptSent > MAX_PARKED) this.interrupt();
     if (!this.#lease) await this.poll();
   }
 
   async #position(): Promise<Position | undefined> {
     const { requestId } = this.#ids;
     if (this.#lease) return readPosition(this.#context, this.#lease, requestId);
-    // A second renewal in flight makes the renewer give up on the endpoint.
+    // A second renewal in flight would only add to a slow server's load.
     if (now() - this.#renewing < this.#interval / 2) return undefined;
     this.#renewing = now();
     const position = await renewPosition(this.#context, requestId, this.#args.ttl);

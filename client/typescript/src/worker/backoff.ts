@@ -7,11 +7,13 @@ const MAX_PAUSE = 1000;
 const MIN_DIAL_PAUSE = 25;
 const MAX_DIAL_PAUSE = 500;
 const MAX_RENEWAL_PAUSE = 2000;
+const MIN_STREAM_PAUSE = 250;
+const MAX_STREAM_PAUSE = 30_000;
 /** After this time, a wait or watch counts as accepted by its server. */
-const MIN_QUEUED = 250;
+export const MIN_QUEUED = 250;
 
 /** Returns a random time from half of a pause to all of it. */
-function jitter(pause: number): number {
+export function jitter(pause: number): number {
   return pause * (0.5 + Math.random() / 2);
 }
 
@@ -62,6 +64,11 @@ export class DialLimit {
   reset(): void {
     this.#nextDial = -Infinity;
   }
+}
+
+/** Returns the pause after a failed stream, given how many had failed before it. */
+export function streamPause(failures: number): number {
+  return jitter(Math.min(MIN_STREAM_PAUSE * 2 ** failures, MAX_STREAM_PAUSE));
 }
 
 /**

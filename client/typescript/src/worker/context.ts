@@ -2,16 +2,19 @@ import { randomBytes } from "node:crypto";
 import type { DistlockError } from "../errors.js";
 import type { Message } from "../messages.js";
 import type { Cleanup } from "./cleanup.js";
-import type { Renewer } from "./renewer.js";
+import type { Loss, Renewer } from "./renewer.js";
 import type { Servers } from "./servers.js";
 import type { Waiters } from "./waiters.js";
 
-/** The lease methods that the worker calls when the client closes or the cluster changes. */
+/** The lease methods that the worker calls for pushes, and when the client closes or its servers change. */
 export interface RenewedLease {
   readonly id: number;
   readonly requestId: string;
   end(error: DistlockError): void;
   release(): Promise<void>;
+  refresh(): void;
+  lossPushed(loss: Loss): void;
+  newsPushed(): void;
 }
 
 /** The state that the worker shares between its modules. */
@@ -20,8 +23,9 @@ export interface Context {
   renewer: Renewer;
   cleanup: Cleanup;
   waiters: Waiters;
-  /** The leases that are being renewed. */
-  leases: Set<RenewedLease>;
+  /** The leases that are being renewed, by ID. */
+  leases: Map<number, RenewedLease>;
+  pushes: { overtook(leaseId: number): boolean };
   /** The client's timeout for calls that do not wait, in milliseconds. */
   timeout: number;
   post(message: Message): void;

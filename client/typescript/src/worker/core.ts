@@ -8,6 +8,7 @@ import { Cleanup } from "./cleanup.js";
 import { type Context, randomRequestId, type RenewedLease } from "./context.js";
 import { Hold } from "./hold.js";
 import { LeaseState } from "./lease.js";
+import { PushRouter } from "./pushes.js";
 import { Renewer } from "./renewer.js";
 import { Servers } from "./servers.js";
 import { Waiters } from "./waiters.js";
@@ -35,11 +36,21 @@ export class Core {
   readonly #unclaimed = new Map<number, () => void>();
 
   constructor(config: Config, post: (message: Message) => void) {
-    const tokenExpiring = (message: string) => this.#context.post({ type: "warning", id: 0, warning: { kind: "token-expiring", message, names: [] } });
-    const servers = new Servers(config, (previous) => this.#clusterChanged(previous), tokenExpiring);
+    const leases = new Map<number, RenewedLease>();
+    const pushes = new PushRouter(leases);
+    const servers = new Servers(config, {
+      clusterChanged: (previous) => this.#clusterChanged(previous),
+      tokenExpiring: (message) => post({ type: "warning", id: 0, warning: { kind: "token-expiring", message, names: [] } }),
+      streamReady: () => {
+        this.#context.waiters.interruptAll();
+        this.#refreshLeases();
+      },
+      disconnected: () => this.#refreshLeases(),
+      pushed: (events) => pushes.apply(events),
+    });
     const forget = (id: number): void => void this.#handles.delete(id);
     const [renewer, cleanup] = [new Renewer(servers), new Cleanup(servers)];
-    this.#context = { servers, renewer, cleanup, waiters: new Waiters(), leases: new Set(), timeout: config.timeout, post, forget };
+    this.#context = { servers, renewer, cleanup, waiters: new Waiters(), leases, pushes, timeout: config.timeout, post, forget };
   }
 
   readonly acquire: Handlers["acquire"] = async (args, call) => {
@@ -59,14 +70,17 @@ export class Core {
   readonly grant: Handlers["grant"] = async ({ handle, ttl, owner, metadata }, { signal }) => {
     const { servers, timeout } = this.#context;
     const fields = { ttl: formatDuration(ttl), owner, metadata, requestId: randomRequestId() };
+    servers.noteTtl(ttl);
     const requested = now();
     const deadline = requested + timeout;
     for (;;) {
-      const { body, cluster } = await servers.call<{ leaseId: number }>("leases/grant", () => fields, { deadline, signal });
+      const { body, cluster, streamed } = await servers.call<{ leaseId: number }>("leases/grant", () => fields, { deadline, signal });
       if (cluster !== servers.cluster) continue; // either cluster may have granted it; a retry returns the same lease
       const lease = new LeaseState(this.#context, cluster, body.leaseId, ttl, requested);
       try {
-        if (now() - requested > ttl / 4) await lease.verify(deadline, signal);
+        const isDoubtful = this.#context.pushes.overtook(lease.id) || now() - requested > ttl / 4;
+        if (isDoubtful) await lease.verify(deadline, signal);
+        if (!streamed && servers.isStreaming) lease.refresh();
         lease.start(handle);
       } catch (error) {
         lease.release().catch(() => undefined);
@@ -116,7 +130,7 @@ export class Core {
     this.#unclaimed.clear();
     const kept = this.#keepOnly(keep);
     const requestIds: string[] = [];
-    for (const lease of leases) {
+    for (const lease of leases.values()) {
       if (kept.has(lease)) continue;
       lease.end(closed());
       if (lease.requestId) requestIds.push(lease.requestId);
@@ -144,10 +158,16 @@ export class Core {
     return target;
   }
 
+  /** Renews all leases now. That finds a server, and makes it push their events to its stream. */
+  #refreshLeases(): void {
+    this.#context.renewer.forgetPending();
+    for (const lease of this.#context.leases.values()) lease.refresh();
+  }
+
   /** Ends all leases, because their IDs belong to other clients in the new cluster. */
   #clusterChanged(previous: string): void {
     const message = `cluster ${this.#context.servers.cluster.id} responded instead of ${previous}`;
-    for (const lease of this.#context.leases) lease.end(new LostError(`lease ${lease.id}`, "expired", "", message));
+    for (const lease of this.#context.leases.values()) lease.end(new LostError(`lease ${lease.id}`, "expired", "", message));
     this.#context.post({ type: "warning", id: 0, warning: { kind: "other-cluster", message: `${message}; all of the client's locks are lost`, names: [] } });
   }
 }

@@ -2,72 +2,112 @@ import http from "node:http";
 import https from "node:https";
 import type { Socket } from "node:net";
 import { text } from "node:stream/consumers";
-import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
+import WebSocket from "ws";
 import { now } from "../clock.js";
 import type { Credentials } from "../credentials.js";
 import { ExhaustedError } from "../errors.js";
 import { DialLimit } from "./backoff.js";
+import type { Candidate, State } from "./endpoints.js";
 import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transient } from "./failure.js";
+import type { Host } from "./host.js";
+import { Liveness, MAX_PATIENCE, Patience, type SilencePolicy } from "./liveness.js";
+import type { Incoming, Outgoing } from "./request.js";
+import type { StreamEvents } from "./stream.js";
+import { Streamer } from "./streamer.js";
 
 const READS = ["locks/get", "locks/history", "locks/list", "locks/check-token", "locks/watch", "leases/get", "cluster/status"];
-const PROBE_INTERVAL = 1000;
-/** The server sends a comment on an event stream every 15 seconds. */
-const STREAM_SILENCE = 40_000;
+/** The server sends a comment on a watch every 15 seconds. */
+const WATCH_SILENCE = 40_000;
+/** Closes idle connections before most proxies do. */
+const IDLE_TIMEOUT = 50_000;
+/** How long a dial tries one IP version before the other. */
+const FALLBACK_DELAY = 300;
 
-/**
- * How a request gets a connection. Each lane has its own limit, so that none can block another:
- * a Pool for calls and one for cleanup, Waiters for waits, and batching for renewals.
- */
-export type Lane = "call" | "cleanup" | "wait" | "stream" | "renewal";
-
-export interface Outgoing {
-  /** The path below /v1/. */
-  path: string;
-  fields: object;
-  clusterId: string;
-  lane: Lane;
-  /** Milliseconds for the whole exchange; Infinity for a stream. */
-  timeout: number;
-  signal?: AbortSignal;
-  /** Called once the request has been written to a connection. */
-  onSent?: () => void;
-}
-
-/** The HTTP connections to one server. */
-export class Endpoint {
+/** The HTTP connections and the stream to one server. A host name has an endpoint for each of its addresses. */
+export class Endpoint implements Candidate {
+  readonly streamer: Streamer;
+  readonly patience: Patience;
+  lastChecked = -Infinity;
+  readonly #index: number;
   readonly #credentials: Credentials;
+  readonly #events: StreamEvents;
+  readonly #liveness: Liveness;
   readonly #agent: http.Agent;
   /** Waits must not take the open connections that renewals need. */
   readonly #renewalAgent: http.Agent;
-  /** The functions that fail the requests in flight, except renewals, which count even if they are slow. */
-  readonly #inFlight = new Set<(error: Error) => void>();
+  /** The requests that wait for this server, by the function that fails them. */
+  readonly #inFlight = new Map<(error: Error) => void, Outgoing>();
   readonly #dialLimit = new DialLimit();
   readonly #lastResponseBySocket = new WeakMap<Socket, number>();
-  #probing = false;
-  #lastResponse = -Infinity;
+  /** How the last contact failed, until the server responds again. */
+  #fault?: "down" | "silent";
+  /** The pending health check. */
+  #check?: Promise<unknown>;
 
+  /** `events` also reports the silence of HTTP requests. */
   constructor(
-    readonly url: string,
+    readonly host: Host,
+    index: number,
     credentials: Credentials,
+    policy: SilencePolicy,
+    events: StreamEvents,
   ) {
+    this.#index = index;
     this.#credentials = credentials;
+    this.#events = events;
     this.#agent = this.#newAgent(24);
     this.#renewalAgent = this.#newAgent(4);
+    this.patience = new Patience(policy);
+    this.#liveness = new Liveness(policy, {
+      isWaiting: () => this.#inFlight.size > 0 || this.streamer.isAwaited,
+      timeout: () => this.patience.timeout(this.state === "connected"),
+      check: () => this.check(),
+      suspect: () => events.suspect(),
+      giveUp: () => this.#giveUp(),
+    });
+    this.streamer = new Streamer({ token: () => credentials.token(), dial: (token, clusterId) => this.#dialStream(token, clusterId) }, this.patience, {
+      ...events,
+      ready: () => {
+        this.#fault = undefined;
+        events.ready();
+      },
+      silent: (failure) => this.#reportSilence(failure),
+    });
   }
 
-  /** Makes one request. It throws a Transient, a DistlockError or the signal's reason. */
-  async send<T>(request: Outgoing): Promise<{ body: T; clusterId: string }> {
+  /** The URL, and the address if its host name has several. */
+  get name(): string {
+    const { url, addresses } = this.host;
+    return addresses.length > 1 ? `${url} (${addresses[this.#index % addresses.length]?.[0]?.address})` : url;
+  }
+
+  get state(): State {
+    const isConnected = this.streamer.isReady || now() - this.#liveness.lastHeard < IDLE_TIMEOUT;
+    return this.#fault ?? (isConnected ? "connected" : "unknown");
+  }
+
+  get lastHeard(): number {
+    return Math.max(this.#liveness.lastHeard, this.streamer.lastHeard);
+  }
+
+  /** Makes one HTTP request. It throws a Transient, a DistlockError or the signal's reason. */
+  async send<T>(request: Outgoing): Promise<Incoming<T>> {
     let content = "";
     const response = await this.#open(request);
     for await (const chunk of this.#read(response, request.signal)) content += chunk;
     const body = response.statusCode === 200 ? parseObject(content) : undefined;
-    if (!body) throw toError(response, content);
-    return { body: body as T, clusterId: String(response.headers["distlock-cluster"] ?? "") };
+    if (!body) {
+      const error = toError(response, content);
+      if (error instanceof Transient && error.permanent) this.#fault = "down";
+      throw error;
+    }
+    this.streamer.recordSuccess();
+    return { body: body as T, clusterId: String(response.headers["distlock-cluster"] ?? ""), streamed: false };
   }
 
-  /** Yields the text of a streaming response. It throws like send. */
-  async *stream(request: Outgoing): AsyncGenerator<string, void> {
+  /** Yields the text of a watch. It throws like send. */
+  async *watch(request: Outgoing): AsyncGenerator<string, void> {
     const response = await this.#open(request);
     if (!response.headers["content-type"]?.startsWith("text/event-stream")) {
       throw toError(response, await text(response).catch(() => ""));
@@ -84,9 +124,54 @@ export class Endpoint {
     }
   }
 
-  #newAgent(maxFreeSockets: number): http.Agent {
-    const options = { keepAlive: true, maxFreeSockets, timeout: 50_000 }; // closes idle connections before most proxies do
-    if (this.url.startsWith("http:")) return new http.Agent(options);
+  /** Sends a health check, unless one is pending. Any status will do, so a proxy does not have to forward its path. */
+  check(): void {
+    if (this.#check) return;
+    const sent = now();
+    this.lastChecked = sent;
+    const answered = (response: http.IncomingMessage): void => {
+      response.resume();
+      this.patience.recordCheck(now() - sent);
+      this.streamer.recordSuccess();
+    };
+    const check = this.#open({ path: "", fields: {}, clusterId: "", lane: "renewal", timeout: MAX_PATIENCE }, `${this.host.url}/livez`)
+      .then(answered, () => undefined)
+      .finally(() => {
+        if (this.#check === check) this.#check = undefined;
+      });
+    this.#check = check;
+  }
+
+  /** Fails the requests in flight. The patient ones and the health check continue, in case the server responds after all. */
+  #giveUp(): void {
+    const failure = noResponse(this.#liveness.lastHeard);
+    if (this.host.isUnresolved) Object.assign(failure, { message: "no response to the DNS lookup", unsent: true });
+    const requests = [...this.#inFlight];
+    this.#inFlight.clear();
+    this.#check = undefined;
+    this.#reportSilence(failure);
+    for (const [fail, { patient }] of requests) if (!patient) fail(failure);
+  }
+
+  #reportSilence(failure: Transient): void {
+    if (this.#fault === "silent") this.patience.double();
+    this.#fault = "silent";
+    this.#events.silent(failure);
+  }
+
+  #dialStream(token: string | undefined, clusterId: string): WebSocket {
+    this.#liveness.start();
+    const options = { agent: this.#newAgent(1, false), headers: commonHeaders(token, clusterId), perMessageDeflate: false, ...this.#dialOptions() };
+    return new WebSocket(`${this.host.url.replace("http", "ws")}/v1/stream`, options);
+  }
+
+  #dialOptions(): object {
+    return { lookup: this.host.lookupFor(this.#index), autoSelectFamily: true, autoSelectFamilyAttemptTimeout: FALLBACK_DELAY };
+  }
+
+  #newAgent(maxFreeSockets: number, keepAlive = true): http.Agent {
+    const options = keepAlive ? { keepAlive, maxFreeSockets, timeout: IDLE_TIMEOUT } : {};
+    if (this.host.url.startsWith("http:")) return new http.Agent(options);
     const createConnection = (target: tls.ConnectionOptions) => tls.connect({ ...target, secureContext: this.#credentials.context() }).setNoDelay();
     return Object.assign(new https.Agent(options), { createConnection });
   }
@@ -100,22 +185,19 @@ export class Endpoint {
     }
   }
 
-  #open({ path, fields, clusterId, lane, timeout, signal, onSent }: Outgoing, url = `${this.url}/v1/${path}`): Promise<http.IncomingMessage> {
+  #open(outgoing: Outgoing, url = `${this.host.url}/v1/${outgoing.path}`): Promise<http.IncomingMessage> {
+    const { path, fields, clusterId, lane, timeout, signal, onSent } = outgoing;
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (!this.#dialLimit.allowsDial()) throw new Transient(this.#dialLimit.error, { unsent: true });
       const started = now();
       const read = !path || READS.includes(path);
       const query = read ? new URLSearchParams(fields as Record<string, string>).toString() : "";
-      const token = this.#credentials.token();
       const request = (url.startsWith("https:") ? https : http).request(query ? `${url}?${query}` : url, {
         method: read ? "GET" : "POST",
         agent: lane === "renewal" ? this.#renewalAgent : this.#agent,
-        headers: {
-          ...(!read && { "Content-Type": "application/json" }),
-          ...(token && { Authorization: `Bearer ${token}` }),
-          ...(clusterId && { "Distlock-Cluster": clusterId }),
-        },
+        headers: { ...(!read && { "Content-Type": "application/json" }), ...commonHeaders(this.#credentials.token(), clusterId) },
+        ...this.#dialOptions(),
       });
       let response: http.IncomingMessage | undefined;
       let finished = false;
@@ -132,50 +214,33 @@ export class Endpoint {
       };
       const abort = (): void => fail(signal?.reason as Error);
       const timer = timeout < Infinity ? setTimeout(() => fail(noResponse(started)), timeout) : undefined;
-      if (lane === "stream") request.setTimeout(STREAM_SILENCE, () => fail(noResponse()));
+      if (lane === "watch") request.setTimeout(WATCH_SILENCE, () => fail(noResponse()));
       signal?.addEventListener("abort", abort);
       request.on("close", finish).on("error", (error) => {
         const failure = fromNetwork(error);
-        const connectionFailed = !finished && failure instanceof Transient && !failure.permanent;
-        if (connectionFailed) this.#dialLimit.failed(failure.message, started);
+        if (!finished && failure instanceof Transient) {
+          this.#fault = "down";
+          if (!failure.permanent) this.#dialLimit.failed(failure.message, started);
+        }
         fail(failure);
       });
       request.on("response", (incoming) => {
-        this.#lastResponse = now();
-        this.#lastResponseBySocket.set(incoming.socket, this.#lastResponse);
+        this.#fault = undefined;
+        this.#liveness.heard();
+        this.#lastResponseBySocket.set(incoming.socket, this.#liveness.lastHeard);
         this.#dialLimit.reset();
         resolve((response = incoming.on("error", () => undefined))); // the reader gets the error
       });
       request.end(read ? undefined : JSON.stringify(fields), onSent);
-      if (lane !== "renewal") {
-        this.#inFlight.add(fail);
-        void this.#probe();
-      }
+      if (!path) return;
+      this.#inFlight.set(fail, outgoing);
+      this.#liveness.start();
     });
   }
+}
 
-  /** Fails the requests in flight if the server stops responding, which a wait or stream would not notice. */
-  async #probe(): Promise<void> {
-    if (this.#probing) return;
-    this.#probing = true;
-    let timeout = PROBE_INTERVAL; // grows, so that a slow server is not considered dead forever
-    while (this.#inFlight.size > 0) {
-      await sleep(PROBE_INTERVAL / 2);
-      const started = now();
-      if (this.#inFlight.size === 0 || started - this.#lastResponse < PROBE_INTERVAL) continue;
-      try {
-        // Any status will do, so a proxy does not have to forward this path.
-        (await this.#open({ path: "", fields: {}, clusterId: "", lane: "renewal", timeout }, `${this.url}/livez`)).resume();
-        timeout = Math.max(2 * (now() - started), PROBE_INTERVAL);
-      } catch (error) {
-        if (!(error instanceof Transient && error.silent) || this.#lastResponse > started) continue;
-        for (const fail of this.#inFlight) fail(error);
-        timeout = Math.min(2 * timeout, 10_000);
-        await sleep(PROBE_INTERVAL / 2); // retries arrive here, and benefit from the longer timeout
-      }
-    }
-    this.#probing = false;
-  }
+function commonHeaders(token: string | undefined, clusterId: string): Record<string, string> {
+  return { ...(token && { Authorization: `Bearer ${token}` }), ...(clusterId && { "Distlock-Cluster": clusterId }) };
 }
 
 /** The server closes the connection of a wait or watch that it has no room for. */

@@ -32,7 +32,7 @@ export function noResponse(silentSince = Infinity): Transient {
 }
 
 /** The body of an error response. */
-interface Failure {
+export interface Failure {
   code: number;
   message: string;
   reason: string;
@@ -83,6 +83,11 @@ export function fromResponse(status: number, body: string): Error {
     if (status >= 500 || [408, 429, 499].includes(status)) return new Transient(`HTTP status ${status}`);
     return new Transient(`HTTP status ${status} without a distlock response; check the URL and any proxy`, { permanent: true, unsent: status >= 300 });
   }
+  return fromFailure(failure);
+}
+
+/** Converts the server's error for one call. */
+export function fromFailure(failure: Failure): Error {
   const { code, message, reason, problem } = failure;
   const unsent = NOT_EXECUTED.includes(reason);
   if (unsent || code === UNAVAILABLE || code === DEADLINE_EXCEEDED || reason === "SUPERSEDED" || reason === "CANCELED") {

@@ -9,7 +9,7 @@ import { lostFrom } from "./failure.js";
 import type { LeasedHold, LeaseState } from "./lease.js";
 import type { HoldLimit } from "./limit.js";
 import { withReplaced } from "./replacement.js";
-import type { RecallEntry } from "./renewer.js";
+import type { Loss, RecallEntry } from "./renewer.js";
 
 /**
  * A granted acquisition. It joins its lease at once, so that every later renewal applies to it.
@@ -87,7 +87,7 @@ export class Hold implements LeasedHold {
     if (this.inUse && this.#deadline.remaining() === 0) this.#expire();
     const { sent, lost, recalls } = this.lease.report;
     const loss = lost.get(this.token);
-    if (loss) this.#end(new LostError(this.subject, loss.cause || "expired", loss.by, loss.reason));
+    if (loss) this.lose(loss);
     if (this.ended) return;
     if (sent > this.#joined) {
       this.cap = Infinity;
@@ -102,6 +102,12 @@ export class Hold implements LeasedHold {
     }
     this.limit?.update(sent, entry);
     if (this.#published) this.#moveDeadline();
+  }
+
+  /** Applies a loss that the server has reported. */
+  lose({ cause, by, reason }: Loss): void {
+    if (this.inUse && this.#deadline.remaining() === 0) this.#expire();
+    this.#end(new LostError(this.subject, cause || "expired", by, reason));
   }
 
   leaseEnded(error: DistlockError): void {

@@ -11,7 +11,7 @@ import type { LeaseResult, Loss, RecallEntry, Renewal } from "./renewer.js";
 import { RequestSequence } from "./sequence.js";
 import type { Cluster } from "./servers.js";
 
-/** The longest time between renewals, because only a renewal reports a recall or a loss. */
+/** The longest time between renewals, because without a stream only a renewal reports a recall or a loss. */
 const MAX_RENEW_INTERVAL = 30_000;
 /** How many tokens a lease checks at a time. */
 const CONCURRENT_CHECKS = 8;
@@ -34,6 +34,7 @@ export interface LeasedHold {
   readonly subject: string;
   readonly inUse: boolean;
   update(): void;
+  lose(loss: Loss): void;
   leaseEnded(error: DistlockError): void;
   checkToken(): Promise<void>;
 }
@@ -62,6 +63,8 @@ export class LeaseState implements RenewedLease {
   report: LeaseReport;
   /** Why the last renewal failed, or "". */
   renewalError = "";
+  /** Counts the pushes that may concern a grant on its way. */
+  pushCount = 0;
 
   readonly #context: Context;
   readonly #alarm = new Alarm(() => this.#tick());
@@ -91,7 +94,7 @@ export class LeaseState implements RenewedLease {
     this.#context = context;
     this.report = { sent, expiry: localDeadline(sent, ttl), lostCount: 0, lost: NONE, recalls: NONE };
     this.#nextRenewal = this.#regularRenewal();
-    if (cluster === context.servers.cluster) context.leases.add(this);
+    if (cluster === context.servers.cluster) context.leases.set(id, this);
     else this.ended = lostFrom(`lease ${id}`);
   }
 
@@ -129,6 +132,28 @@ export class LeaseState implements RenewedLease {
     this.#schedule();
   }
 
+  /** Renews the lease now. */
+  refresh(): void {
+    this.enforceDeadline();
+    if (this.ended) return;
+    this.#renew(true);
+    this.#schedule();
+  }
+
+  lossPushed(loss: Loss): void {
+    this.enforceDeadline();
+    const hold = this.holds.get(loss.token);
+    if (!loss.token) this.end(new LostError(`lease ${this.id}`, loss.cause || "expired", loss.by, loss.reason));
+    else if (hold) hold.lose(loss);
+    else this.newsPushed();
+  }
+
+  /** Handles a recall, whose deadline only a renewal reports, or a loss that has overtaken its grant. */
+  newsPushed(): void {
+    this.pushCount++;
+    this.refresh();
+  }
+
   /** Throws the error that ended the lease, if any. */
   check(): void {
     this.enforceDeadline();
@@ -152,7 +177,7 @@ export class LeaseState implements RenewedLease {
     if (this.ended) return;
     this.ended = error;
     this.#alarm.clear();
-    this.#context.leases.delete(this);
+    this.#context.leases.delete(this.id);
     for (const call of this.acquiring) call.abort(error);
     for (const verification of this.#verifications) verification.settle(error);
     for (const hold of this.holds.values()) hold.leaseEnded(error);
@@ -206,11 +231,11 @@ export class LeaseState implements RenewedLease {
   }
 
   /** A pending attempt does not delay the next one, and still counts if it succeeds later. */
-  #renew(): void {
+  #renew(urgent = this.#verifications.size > 0): void {
     this.#renewing = true;
     this.#retrying = false;
     this.#nextRenewal = now() + Math.min(this.ttl / 12, 2000);
-    this.#context.renewer.renewLease(this.id, this.cluster, this.ttl, this.#verifications.size > 0).then(
+    this.#context.renewer.renewLease(this.id, this.cluster, this.ttl, urgent).then(
       (renewal) => this.#apply(renewal),
       (error: Error) => this.#renewalFailed(error),
     );

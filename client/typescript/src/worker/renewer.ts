@@ -1,11 +1,16 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
 import type { Cause, Problem, Recall } from "../info.js";
+import { jitter } from "./backoff.js";
 import type { Endpoint } from "./endpoint.js";
-import { noResponse, Transient } from "./failure.js";
-import { ATTEMPT_TIMEOUT, type Cluster, type Servers } from "./servers.js";
+import { Transient } from "./failure.js";
+import { ATTEMPT_TIMEOUT, type Cluster, type Reply, type Servers } from "./servers.js";
 
-/** The server's limit on IDs per call. */
-const MAX_BATCH = 10_000;
+/** The IDs per call, which must fit into one operation of the stream. */
+const MAX_BATCH = 1500;
+/** For how long without a leader renewals are retried quickly, and how quickly. */
+const ELECTION_TIME = 150;
+const ELECTION_PAUSE = 40;
 
 /** A recall or, with holdLimit, the approaching end of a maximum hold time. */
 export interface RecallEntry extends Recall {
@@ -41,23 +46,28 @@ export interface Renewal<T> {
   result: T;
 }
 
+/** A lease ID, or the request ID of a waiter. */
+type Key = number | string;
+
 interface Entry {
-  /** A lease ID, or the request ID of a waiter. */
-  key: number | string;
-  ttl: number;
+  key: Key;
   cluster?: Cluster;
-  resolve(renewal: Renewal<unknown>): void;
+  promise: Promise<Renewal<unknown>>;
+  resolve(renewal: Renewal<unknown> | Promise<Renewal<unknown>>): void;
   reject(error: unknown): void;
 }
 
-/** Combines renewals that are due at about the same time into one request. Callers retry on their own. */
+interface Results {
+  results: unknown[];
+  requests: unknown[];
+}
+
+/** Combines renewals that are due at about the same time into one request. Callers pace their own retries. */
 export class Renewer {
   readonly #servers: Servers;
-  /** Where and when each key's oldest unanswered renewal was sent. */
-  readonly #unanswered = new Map<Entry["key"], { endpoint: Endpoint; sent: number }>();
-  /** How long the last successful renewal took. */
-  #latency = 0;
-  #queue: Entry[] = [];
+  /** Each key's latest unanswered renewal. */
+  readonly #unanswered = new Map<Key, { entry: Entry; endpoint: Endpoint; sent: number }>();
+  readonly #queue = new Map<Key, Entry>();
   #inFlight = 0;
   #flushAt = Infinity;
   #timer?: NodeJS.Timeout;
@@ -76,61 +86,89 @@ export class Renewer {
     return this.#enqueue(requestId, ttl, false) as Promise<Renewal<RequestResult>>;
   }
 
-  #enqueue(key: Entry["key"], ttl: number, urgent: boolean, cluster?: Cluster): Promise<Renewal<unknown>> {
-    // Batches grow while the server is slow, because each occupies a connection.
+  /** Stops waiting for the pending renewals, whose connection is lost or silent. They still count if they succeed. */
+  forgetPending(): void {
+    this.#unanswered.clear();
+  }
+
+  #enqueue(key: Key, ttl: number, urgent: boolean, cluster?: Cluster): Promise<Renewal<unknown>> {
+    // Batches grow while the server is slow, because each may occupy a connection.
     const delay = (urgent ? 0 : Math.min(ttl / 200, 100)) + Math.min(4 * this.#inFlight ** 2, ttl / 24);
     if (now() + delay < this.#flushAt) {
       this.#flushAt = now() + delay;
       clearTimeout(this.#timer);
       this.#timer = setTimeout(() => this.#flush(), delay);
     }
-    return new Promise((resolve, reject) => this.#queue.push({ key, ttl, cluster, resolve, reject }));
+    const queued = this.#queue.get(key);
+    if (queued && queued.cluster === cluster) return queued.promise;
+    const entry = { key, cluster } as Entry;
+    entry.promise = new Promise((resolve, reject) => Object.assign(entry, { resolve, reject }));
+    this.#queue.set(key, entry);
+    return entry.promise;
   }
 
   #flush(): void {
+    const { cluster, current, silencePolicy } = this.#servers;
     const due: Entry[] = [];
-    for (const entry of this.#queue) {
-      if (entry.cluster && entry.cluster !== this.#servers.cluster) entry.reject(new Transient("a different cluster responded"));
-      else due.push(entry);
+    let isOverdue = false;
+    for (const entry of this.#queue.values()) {
+      const earlier = this.#unanswered.get(entry.key);
+      const isRepeat = earlier?.endpoint === current;
+      if (entry.cluster && entry.cluster !== cluster) {
+        entry.reject(new Transient("a different cluster responded"));
+      } else if (isRepeat && current.lastHeard < earlier.sent) {
+        entry.resolve(earlier.entry.promise); // it would only queue behind the earlier one
+      } else {
+        isOverdue ||= isRepeat && now() - earlier.sent > silencePolicy.timeout / 2;
+        due.push(entry);
+      }
     }
-    this.#queue = [];
+    this.#queue.clear();
     this.#flushAt = Infinity;
-    this.#leaveSilentEndpoints(due);
-    while (due.length > 0) void this.#send(due.splice(0, MAX_BATCH));
+    // The stream may be stuck behind other operations, so an overdue renewal takes another route.
+    while (due.length > 0) void this.#send(due.splice(0, MAX_BATCH), isOverdue);
   }
 
-  /**
-   * Makes a renewal go to the next endpoint, on a new connection, if an earlier one is overdue. A slow server gets
-   * twice its last response time, up to a fifth of the TTL, which leaves time to renew elsewhere.
-   */
-  #leaveSilentEndpoints(due: Entry[]): void {
-    const silent = new Set<Endpoint>();
-    for (const { key, ttl } of due) {
-      const earlier = this.#unanswered.get(key);
-      if (!earlier || now() - earlier.sent < Math.min(2 * this.#latency, ttl / 5)) continue;
-      silent.add(earlier.endpoint);
-      this.#unanswered.delete(key);
-    }
-    for (const endpoint of silent) this.#servers.failed(endpoint, noResponse());
-  }
-
-  async #send(batch: Entry[]): Promise<void> {
+  async #send(batch: Entry[], unary: boolean): Promise<void> {
     const leases = batch.filter(({ key }) => typeof key === "number");
     const requests = batch.filter(({ key }) => typeof key === "string");
     const fields = { leaseIds: leases.map(({ key }) => key), requestIds: requests.map(({ key }) => key), recalls: true };
-    const attempt = { endpoint: this.#servers.current, sent: now() };
-    for (const { key } of batch) if (!this.#unanswered.has(key)) this.#unanswered.set(key, attempt);
     this.#inFlight++;
     try {
-      const { body, sent } = await this.#servers.attempt<{ results: unknown[]; requests: unknown[] }>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal" });
+      const { body, sent } = await this.#call(batch, fields, unary);
       if (body.results?.length !== leases.length || body.requests?.length !== requests.length) throw new Transient("the response to a renewal is incomplete");
-      this.#latency = now() - sent;
       for (const [i, entry] of leases.entries()) entry.resolve({ sent, result: body.results[i] });
       for (const [i, entry] of requests.entries()) entry.resolve({ sent, result: body.requests[i] });
+      if (leases.length > 0) this.#servers.endpoints.connectAhead(now() - sent);
     } catch (error) {
       for (const entry of batch) entry.reject(error);
     }
     this.#inFlight--;
-    for (const { key } of batch) this.#unanswered.delete(key);
+    for (const entry of batch) if (this.#isLatest(entry)) this.#unanswered.delete(entry.key);
+  }
+
+  /** Sends a renewal, and repeats it only at an untried endpoint or during an election. */
+  async #call(batch: Entry[], fields: object, unary: boolean): Promise<Reply<Results>> {
+    const { cluster, endpoints } = this.#servers;
+    for (;;) {
+      const [endpoint, sent] = [endpoints.current, now()];
+      for (const entry of batch) this.#unanswered.set(entry.key, { entry, endpoint, sent });
+      try {
+        const reply = await this.#servers.attempt<Results>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal", unary });
+        endpoint.patience.recordRenewal(now() - sent);
+        return reply;
+      } catch (error) {
+        if (!(error instanceof Transient) || !batch.some((entry) => this.#isLatest(entry))) throw error;
+        const hasAlternative = endpoints.current !== endpoint && endpoints.isUntried;
+        const isElecting = error.reason === "NOT_LEADER" && now() - endpoints.failingSince < ELECTION_TIME;
+        if (!hasAlternative && !isElecting) throw error;
+        if (!hasAlternative) await sleep(jitter(ELECTION_PAUSE));
+        if (this.#servers.cluster !== cluster) throw error;
+      }
+    }
+  }
+
+  #isLatest(entry: Entry): boolean {
+    return this.#unanswered.get(entry.key)?.entry === entry;
   }
 }

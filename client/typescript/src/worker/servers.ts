@@ -4,13 +4,18 @@ import { Credentials } from "../credentials.js";
 import { ExhaustedError, LevelTooLowError, NotHeldError, UnavailableError } from "../errors.js";
 import type { Config } from "../messages.js";
 import { Backoff } from "./backoff.js";
-import { Endpoint, type Lane } from "./endpoint.js";
+import { Endpoint } from "./endpoint.js";
+import { Endpoints } from "./endpoints.js";
 import { isDefinite, NoRoomError, Transient } from "./failure.js";
+import { Host } from "./host.js";
+import { SilencePolicy } from "./liveness.js";
 import { Pool } from "./pool.js";
+import type { Lane } from "./request.js";
+import { OPERATIONS, type Pushes, type Stream, STREAM_REJECTED } from "./stream.js";
 
 /** Milliseconds for one attempt of a call that does not block. */
 export const ATTEMPT_TIMEOUT = 5000;
-/** An upper bound for one attempt of a wait. An acquisition replaces its attempts sooner. */
+/** An upper bound for one attempt of a wait on its own connection. An acquisition replaces its attempts sooner. */
 const WAIT_ATTEMPT_TIMEOUT = 60_000;
 /** How long a call waits for the cluster's level to rise. */
 const LEVEL_TIMEOUT = 10_000;
@@ -31,63 +36,105 @@ export interface Reply<T> {
   sent: number;
   /** The cluster that it was sent to. */
   cluster: Cluster;
+  /** Whether the stream carried it. */
+  streamed: boolean;
+}
+
+/** Receives the events that concern all leases and waiters. */
+export interface Listener {
+  clusterChanged(previous: string): void;
+  tokenExpiring(message: string): void;
+  /** The current endpoint has a stream, which it did not have before. */
+  streamReady(): void;
+  /** The current endpoint has lost its stream or gone silent. */
+  disconnected(): void;
+  pushed(pushes: Pushes): void;
 }
 
 export interface AttemptOptions {
   signal?: AbortSignal;
   lane?: Lane;
   onSent?: () => void;
+  /** Avoids the stream. */
+  unary?: boolean;
+  /** Forbids a retry once a server may have executed the request. */
+  once?: boolean;
   /** The cluster that issued the request's lease IDs and tokens, which are never sent to another. */
   cluster?: Cluster;
 }
 
 export interface RetryOptions extends AttemptOptions {
   deadline: number;
-  /** Forbids a retry once a server may have executed the request. */
-  once?: boolean;
   /** Records whether any attempt may have had an effect. It can span several calls. */
   progress?: { delivered: boolean };
   /** Continues the pauses of an earlier call. */
   backoff?: Backoff;
+  /** Called after each attempt that a retry may follow. */
+  onFailure?: (failure: Transient) => void;
 }
 
 /** The cluster's members: retries, failover and the cluster ID. */
 export class Servers {
   cluster: Cluster = { id: "" };
-  readonly #endpoints: Endpoint[];
-  readonly #onClusterChange: (previous: string) => void;
+  readonly silencePolicy = new SilencePolicy();
+  readonly endpoints: Endpoints<Endpoint>;
+  readonly #listener: Listener;
+  readonly #unary: boolean;
   /** Why each endpoint failed, until it responds again. */
   readonly #failures = new Map<Endpoint, string>();
   readonly #pools: Partial<Record<Lane, Pool>> = { call: new Pool(POOL_SIZE), cleanup: new Pool(POOL_SIZE) };
-  #index = 0;
   /** Set from the first failure without a server's response until the next response. */
   #silence?: { since: number; reported: boolean };
 
-  constructor(config: Config, onClusterChange: (previous: string) => void, onTokenExpiring?: (message: string) => void) {
-    const credentials = new Credentials(config, onTokenExpiring);
-    this.#endpoints = config.endpoints.map((url) => new Endpoint(url, credentials));
-    this.#onClusterChange = onClusterChange;
+  constructor(config: Config, listener: Listener) {
+    const credentials = new Credentials(config, (message) => listener.tokenExpiring(message));
+    const hosts = config.endpoints.map((url) => new Host(url));
+    this.endpoints = new Endpoints(hosts, this.silencePolicy, (host, index) => this.#newEndpoint(host, index, credentials));
+    this.#listener = listener;
+    this.#unary = config.unary;
   }
 
   get current(): Endpoint {
-    return this.#endpoints[this.#index] as Endpoint;
+    return this.endpoints.current;
+  }
+
+  /** Whether the next attempt of an operation will use the stream. */
+  get isStreaming(): boolean {
+    return this.#streamFor("locks/acquire") !== undefined;
+  }
+
+  /** Shortens the silence timeout, if necessary, for a lease with this TTL. */
+  noteTtl(ttl: number): void {
+    this.silencePolicy.shortestTtl = Math.min(this.silencePolicy.shortestTtl, ttl);
+  }
+
+  /** Opens a stream if one is due. It returns a promise if a call should wait for that, which takes at most half of the call's time. */
+  awaitStream(path: string, deadline: number, signal?: AbortSignal): Promise<void> | undefined {
+    if (this.#unary || !OPERATIONS[path] || this.#streamFor(path)) return undefined;
+    const { streamer } = this.current;
+    streamer.open();
+    return streamer.isAwaited ? streamer.wait((now() + deadline) / 2, signal) : undefined;
   }
 
   /** Moves on from an endpoint that failed. Every member forwards to the leader, so any other will do. */
   failed(endpoint: Endpoint, failure: Transient): void {
-    if (failure.reason === "SUPERSEDED") return; // the endpoint has a newer attempt
+    if (failure.reason === "SUPERSEDED" || failure.reason === STREAM_REJECTED) return; // the endpoint works
     this.#failures.set(endpoint, failure.message);
     if (failure.reason) this.#silence = undefined;
     else this.#silence ??= { since: now(), reported: false };
     // A connection keeps the certificate that it was opened with.
     if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle(failure.silentSince);
-    if (endpoint === this.current && failure.reason !== "OTHER_CLUSTER") this.#index = (this.#index + 1) % this.#endpoints.length;
+    if (failure.reason === "OTHER_CLUSTER" || endpoint !== this.current) return;
+    this.endpoints.failOver(endpoint, failure);
+    if (endpoint === this.current) return;
+    endpoint.streamer.suspend();
+    if (this.current.streamer.isReady) this.#listener.streamReady();
   }
 
   /** Returns an error that lists why the endpoints failed. */
   unavailable(summary = "no server responded in time"): UnavailableError {
-    const reasons = [...this.#failures].map(([endpoint, message]) => `${endpoint.url}: ${message}`);
-    return new UnavailableError(`${summary}: ${reasons.join("; ") || `${this.current.url}: no response`}`, "UNAVAILABLE");
+    const reasons = [...this.#failures].map(([endpoint, message]) => `${endpoint.name}: ${message}`);
+    return new UnavailableError(`${summary}: ${reasons.join("; ") || `${this.current.name}: no response`}`, "UNAVAILABLE");
   }
 
   /** Returns a warning's message, once, if no server has responded for a few seconds. */
@@ -106,11 +153,14 @@ export class Servers {
     const clusterId = path === "cluster/status" ? "" : cluster.id; // any cluster may report its status
     const { lane = "call", signal, onSent } = options;
     try {
-      const response = await current.send<T>({ path, fields, clusterId, timeout, lane, signal, onSent });
+      const request = { path, fields, clusterId, timeout, lane, signal, onSent, patient: lane === "renewal" || options.once };
+      const stream = options.unary ? undefined : this.#streamFor(path);
+      const response = await (stream?.send<T>(request) ?? current.send<T>(request));
       this.#failures.delete(current);
       this.#silence = undefined;
+      this.endpoints.recordSuccess();
       this.#observe(cluster, response.clusterId);
-      return { body: response.body, sent, cluster };
+      return { body: response.body, sent, cluster, streamed: response.streamed };
     } catch (error) {
       if (error instanceof Transient) {
         this.#observe(cluster, error.cluster);
@@ -125,19 +175,21 @@ export class Servers {
   /** Retries a call until a server answers it. `fields` returns the request just before each attempt. */
   async call<T>(path: string, fields: () => object, options: RetryOptions): Promise<Reply<T>> {
     const { deadline, signal, progress = { delivered: false }, backoff = new Backoff() } = options;
-    const pool = this.#pools[options.lane ?? "call"];
     const unusable = new Set<Endpoint>();
     let levelDeadline = Infinity;
     for (;;) {
       signal?.throwIfAborted();
-      const admitted = await (pool?.take(deadline, signal) ?? true);
-      if (!admitted) throw signal?.aborted ? signal.reason : this.unavailable();
+      const opening = this.awaitStream(path, deadline, signal);
+      if (opening) await opening;
+      const pool = this.#streamFor(path) ? undefined : await this.#takeSlot(path, options);
       const [endpoint, started, delivered] = [this.current, now(), progress.delivered];
-      const timeout = Math.min(Math.max(deadline - started, 1), options.lane === "wait" ? WAIT_ATTEMPT_TIMEOUT : ATTEMPT_TIMEOUT);
-      progress.delivered = true;
+      const waitTimeout = endpoint.streamer.isReady ? Infinity : WAIT_ATTEMPT_TIMEOUT;
+      const timeout = Math.min(Math.max(deadline - started, 1), options.lane === "wait" ? waitTimeout : ATTEMPT_TIMEOUT);
       let tooLow: Transient | undefined;
       try {
-        return await this.attempt<T>(path, fields(), timeout, options);
+        const request = fields();
+        progress.delivered = true;
+        return await this.attempt<T>(path, request, timeout, options);
       } catch (error) {
         // An overloaded server rejects a retry without checking whether it has the request already.
         const overloaded = delivered && error instanceof ExhaustedError && error.reason === "RESOURCE_EXHAUSTED" && !error.problem?.field;
@@ -147,6 +199,7 @@ export class Servers {
           if (error.permanent) unusable.add(endpoint);
           else unusable.delete(endpoint);
           if (error.reason === "LEVEL_TOO_LOW") tooLow = error;
+          options.onFailure?.(error);
         } else if (error instanceof NoRoomError && options.lane === "wait") {
           progress.delivered = delivered;
         } else if (!overloaded) {
@@ -158,14 +211,49 @@ export class Servers {
       if (options.once && progress.delivered) {
         throw new UnavailableError("the outcome is unknown, and a retry could affect the next holder; inspect the lock, then retry with its token", "OUTCOME_UNKNOWN");
       }
-      if (unusable.size === this.#endpoints.length) throw this.unavailable("no connection is possible");
+      const choices = this.endpoints.all.length;
+      if (unusable.size === choices) throw this.unavailable("no connection is possible");
       const stayed = this.current === endpoint;
-      const pause = backoff.nextPause(stayed ? 1 : this.#endpoints.length, options.lane === "wait" ? now() - started : 0);
+      const pause = backoff.nextPause(stayed ? 1 : choices, options.lane === "wait" ? now() - started : 0);
       await sleep(Math.max(Math.min(pause, deadline - now()), 1), undefined, { signal }).catch(() => signal?.throwIfAborted());
       levelDeadline = tooLow ? Math.min(levelDeadline, deadline, started + LEVEL_TIMEOUT) : Infinity;
       if (tooLow && now() + 1 >= levelDeadline) throw new LevelTooLowError(tooLow.message, tooLow.reason);
       if (now() + 1 >= deadline) throw this.unavailable();
     }
+  }
+
+  /** Waits until an attempt may use a connection, and returns the pool whose slot it then has. */
+  async #takeSlot(path: string, { lane = "call", deadline, signal }: RetryOptions): Promise<Pool | undefined> {
+    signal?.throwIfAborted();
+    const pool = this.#pools[lane];
+    const admitted = await (pool?.take(deadline, signal) ?? true);
+    if (!admitted) throw signal?.aborted ? signal.reason : this.unavailable();
+    if (!this.#streamFor(path)) return pool;
+    pool?.give(); // a stream has opened in the meantime
+    return undefined;
+  }
+
+  #streamFor(path: string): Stream | undefined {
+    return this.#unary || !OPERATIONS[path] ? undefined : this.current.streamer.get(this.cluster.id);
+  }
+
+  #newEndpoint(host: Host, index: number, credentials: Credentials): Endpoint {
+    const isCurrent = (): boolean => endpoint === this.current;
+    const endpoint: Endpoint = new Endpoint(host, index, credentials, this.silencePolicy, {
+      ready: () => isCurrent() && this.#listener.streamReady(),
+      ended: () => isCurrent() && this.#listener.disconnected(),
+      suspect: () => isCurrent() && this.endpoints.checkStandbys(),
+      silent: (failure) => {
+        const wasCurrent = isCurrent();
+        this.failed(endpoint, failure);
+        if (wasCurrent) this.#listener.disconnected();
+      },
+      pushed: (pushes, clusterId) => {
+        const isOwnCluster = clusterId === this.cluster.id || this.cluster.id === "";
+        if (isOwnCluster) this.#listener.pushed(pushes);
+      },
+    });
+    return endpoint;
   }
 
   /** Records that the cluster with this ID responded to a request that was sent to `cluster`. */
@@ -174,6 +262,6 @@ export class Servers {
     cluster.id ||= id;
     if (cluster.id === id) return;
     this.cluster = { id };
-    this.#onClusterChange(cluster.id);
+    this.#listener.clusterChanged(cluster.id);
   }
 }

@@ -1,4 +1,4 @@
-// Shares a few connections among any number of waiting acquisitions.
+// Shares a few connections among any number of waiting acquisitions, while there is no stream.
 //
 // A request keeps its position in the server's queue without an open call. So only the earliest
 // waiters of each lock are parked on a connection. The others visit the server just long enough to
@@ -83,6 +83,16 @@ export class Waiters {
     clearTimeout(this.#pause);
     if (canceled) this.#pause = setTimeout(() => this.#assignConnections(), CANCEL_PAUSE);
     else this.#assignConnections();
+  }
+
+  /** Removes and interrupts all waiters, so that they move to the stream in their order. */
+  interruptAll(): void {
+    const waiters = [...this.#lines.values()].flatMap((line) => [...line.waiters]);
+    for (const group of [this.#lines, this.#unserved, this.#parked]) group.clear();
+    for (const waiter of waiters) {
+      this.#forget(waiter);
+      waiter.interrupt();
+    }
   }
 
   /** Records that a waiter's request has been written to its connection. */

@@ -27,7 +27,7 @@ export async function* watch(context: Context, prefix: string, fromRevision: num
     }
     const [endpoint, started] = [servers.current, now()];
     try {
-      const text = endpoint.stream({ path: "locks/watch", fields: { prefix, fromRevision }, clusterId, lane: "stream", timeout: Infinity, signal });
+      const text = endpoint.watch({ path: "locks/watch", fields: { prefix, fromRevision }, clusterId, lane: "watch", timeout: Infinity, signal });
       for await (const { events, revision } of parseEvents(text)) {
         fromRevision = revision + 1;
         if (events.length > 0) yield events;

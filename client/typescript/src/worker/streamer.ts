@@ -1,0 +1,151 @@
+// Decides when one endpoint has a stream. Without one, calls are HTTP requests:
+//
+//   first call -> opening -> ready -> it ends or is retired -> the next call opens another
+//                    |          |
+//                    +----------+--> it fails -> HTTP requests -> a success and a pause -> opening
+//
+// So an old server, a full one, and a proxy that refuses upgrades need no handling of their own.
+
+import { now } from "../clock.js";
+import { streamPause } from "./backoff.js";
+import type { Transient } from "./failure.js";
+import type { Patience } from "./liveness.js";
+import { type Socket, Stream, STREAM_REJECTED, type StreamEvents } from "./stream.js";
+
+/** A stream that ends sooner has failed, even if it passed its probe. */
+const MIN_LIFETIME = 1000;
+
+export interface Dialer {
+  token(): string | undefined;
+  dial(token: string | undefined, clusterId: string): Socket;
+}
+
+export class Streamer {
+  /** The cluster for which calls want a stream, or undefined if they have no use for one. */
+  #wanted?: string;
+  readonly #dialer: Dialer;
+  readonly #patience: Patience;
+  readonly #events: StreamEvents;
+  #stream?: Stream;
+  #token?: string;
+  /** When calls stop waiting for the stream that is opening. */
+  #awaitedUntil = -Infinity;
+  /** Resumes those calls. */
+  readonly #waiting = new Set<() => void>();
+  #readySince = Infinity;
+  /** The streams in a row that have failed. */
+  #failures = 0;
+  /** A stream has failed, and no HTTP request has succeeded since. */
+  #needsSuccess = false;
+  #pause?: NodeJS.Timeout;
+
+  /** `events` are those of the current stream, except for pushes, which any stream delivers. */
+  constructor(dialer: Dialer, patience: Patience, events: StreamEvents) {
+    this.#dialer = dialer;
+    this.#patience = patience;
+    this.#events = events;
+  }
+
+  get isReady(): boolean {
+    return this.#stream?.state === "ready";
+  }
+
+  /** Whether calls should wait for a stream, so that they need no connections of their own. */
+  get isAwaited(): boolean {
+    return this.#stream?.state === "opening" && now() < this.#awaitedUntil;
+  }
+
+  get lastHeard(): number {
+    return this.#stream?.liveness.lastHeard ?? -Infinity;
+  }
+
+  /** Returns the stream if it is ready, and was opened with the current token and for the given cluster. */
+  get(clusterId: string): Stream | undefined {
+    this.#wanted = clusterId;
+    const stream = this.#stream;
+    if (stream?.state !== "ready") return undefined;
+    const hasOtherCluster = clusterId !== "" && clusterId !== stream.clusterId;
+    const hasOldToken = !stream.isBatching && this.#token !== this.#dialer.token(); // one read of the file serves a whole batch
+    if (!hasOtherCluster && !hasOldToken) return stream;
+    this.#retire();
+    return undefined;
+  }
+
+  /** Opens a stream if one is wanted and due. */
+  open(): void {
+    const clusterId = this.#wanted;
+    if (clusterId === undefined || this.#stream || this.#needsSuccess || this.#pause) return;
+    this.#token = this.#dialer.token();
+    this.#readySince = Infinity;
+    this.#awaitedUntil = this.#failures === 0 ? now() + this.#patience.policy.timeout / 2 : -Infinity;
+    const stream: Stream = new Stream(this.#dialer.dial(this.#token, clusterId), clusterId, this.#patience, {
+      ...this.#events,
+      ready: () => this.#ready(),
+      ended: (failure) => stream === this.#stream && this.#ended(failure),
+    });
+    this.#stream = stream;
+  }
+
+  /** Waits while the stream is awaited, but not beyond a time or an abort. */
+  wait(until: number, signal?: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      const resume = (): void => {
+        this.#waiting.delete(resume);
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", resume);
+        resolve();
+      };
+      const timer = setTimeout(resume, Math.max(Math.min(until, this.#awaitedUntil) - now(), 1));
+      signal?.addEventListener("abort", resume);
+      this.#waiting.add(resume);
+    });
+  }
+
+  /** Records that an HTTP request has succeeded. A stream that is still silent then has a dead connection. */
+  recordSuccess(): void {
+    this.#needsSuccess = false;
+    if (this.#stream?.state === "silent") this.#retire();
+    this.open();
+  }
+
+  /** Opens no more streams until the next call. */
+  suspend(): void {
+    this.#wanted = undefined;
+  }
+
+  #retire(): void {
+    const stream = this.#stream;
+    this.#stream = undefined;
+    this.#forgiveIfLasting();
+    stream?.retire();
+  }
+
+  #forgiveIfLasting(): boolean {
+    const lasted = now() - this.#readySince >= MIN_LIFETIME;
+    if (lasted) this.#failures = 0;
+    return lasted;
+  }
+
+  #ready(): void {
+    this.#readySince = Math.min(this.#readySince, now());
+    for (const resume of this.#waiting) resume();
+    this.#events.ready();
+  }
+
+  #ended(failure: Transient): void {
+    this.#stream = undefined;
+    const lasted = this.#forgiveIfLasting();
+    // Only an HTTP request gets a final error for a bad token or a malformed operation.
+    if (!lasted || failure.reason === STREAM_REJECTED) this.#backOff();
+    for (const resume of this.#waiting) resume();
+    if (this.#readySince < Infinity) this.#events.ended(failure);
+  }
+
+  #backOff(): void {
+    this.#needsSuccess = true;
+    this.#pause = setTimeout(() => {
+      this.#pause = undefined;
+      this.open();
+    }, streamPause(this.#failures++));
+  }
+}
