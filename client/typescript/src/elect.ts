@@ -2,7 +2,7 @@ import { inspect } from "node:util";
 import { describeLock, LostError, ReleasedError } from "./errors.js";
 import type { Warning } from "./info.js";
 import type { Lock, Work } from "./lock.js";
-import { causedBy, refreshingController } from "./signal.js";
+import { causedBy, RefreshingController } from "./signal.js";
 
 /** Runs terms of leadership until one ends without a loss or recall, and returns its result. */
 export async function elect<T>(campaign: () => Promise<Lock>, lead: Work<T>, warn: (warning: Warning) => void, cancel?: AbortSignal): Promise<T> {
@@ -16,7 +16,7 @@ export async function elect<T>(campaign: () => Promise<Lock>, lead: Work<T>, war
       const aborted = sources.find((source) => source.aborted);
       if (aborted) term.abort(aborted.reason);
     };
-    const term = refreshingController(() => void lock.held); // a change reaches refresh through the listeners
+    const term = new RefreshingController(() => void lock.held); // a change reaches refresh through the listeners
     for (const source of sources) source.addEventListener("abort", refresh);
     refresh();
     const deposed = (): boolean => lock.recalled.aborted || !(lock.signal.reason instanceof ReleasedError);

@@ -1,10 +1,34 @@
 import { setMaxListeners } from "node:events";
 
 /**
- * Returns a controller whose signal calls `refresh` whenever its state is read. An ordinary signal
- * changes only when the event loop runs, so it would be out of date after the loop was blocked.
+ * A controller whose signal calls `refresh` whenever its state is read. An ordinary signal changes
+ * only when the event loop runs, so it would be out of date after the loop was blocked.
+ * The signal is created on first use, because that is slow.
  */
-export function refreshingController(refresh: () => void): AbortController {
+export class RefreshingController {
+  readonly #refresh: () => void;
+  #controller?: AbortController;
+  #reason?: Error;
+
+  constructor(refresh: () => void) {
+    this.#refresh = refresh;
+  }
+
+  get signal(): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = newController(this.#refresh);
+      if (this.#reason) this.#controller.abort(this.#reason);
+    }
+    return this.#controller.signal;
+  }
+
+  abort(reason: Error): void {
+    this.#reason ??= reason;
+    this.#controller?.abort(reason);
+  }
+}
+
+function newController(refresh: () => void): AbortController {
   const controller = new AbortController();
   const { signal } = controller;
   setMaxListeners(0, signal); // a lock may cover any number of concurrent requests

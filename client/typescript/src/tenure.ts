@@ -5,7 +5,7 @@ import { closed, ClosedError, type DistlockError, LostError, RecalledError, Rele
 import type { Recall } from "./info.js";
 import { fromPlain, type Handle, type Notice, toPlain } from "./messages.js";
 import type { ReleaseOptions } from "./options.js";
-import { refreshingController } from "./signal.js";
+import { RefreshingController } from "./signal.js";
 import type { Subscriber, Thread } from "./thread.js";
 import * as validate from "./validate.js";
 
@@ -16,9 +16,9 @@ import * as validate from "./validate.js";
 export class Tenure implements Subscriber {
   readonly handle: Handle;
   /** Aborts when the tenure ends. */
-  readonly ending = refreshingController(() => this.refresh());
+  readonly ending = new RefreshingController(() => this.refresh());
   /** Aborts at the first recall. */
-  readonly recalling = refreshingController(() => this.refresh());
+  readonly recalling = new RefreshingController(() => this.refresh());
   ended?: DistlockError;
   recall?: Recall;
 

@@ -59,7 +59,7 @@ export class Thread {
     const env = { ...process.env, NODE_OPTIONS: "" };
     this.#worker = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], env, workerData, transferList: [port2] });
     this.#warn = warn;
-    this.#port = port1.on("message", (message: Message) => this.#dispatch(message));
+    this.#port = port1.on("message", (messages: Message[]) => messages.forEach((message) => this.#dispatch(message)));
     let failure = "it was terminated";
     this.#worker.on("error", (error) => (failure = String(error))).on("exit", () => this.#exited(failure));
     this.#port.unref();
@@ -134,10 +134,8 @@ export class Thread {
   /** Delivers the notices for one subscriber synchronously, without waiting for the event loop. */
   flush(id: number): void {
     for (let next = receiveMessageOnPort(this.#port); next; next = receiveMessageOnPort(this.#port)) {
-      const message = next.message as Message;
       if (this.#backlog.size === 0) void Promise.resolve().then(() => this.#backlog.forEach((_, id) => this.#dispatchBacklog(id)));
-      if (!this.#backlog.has(message.id)) this.#backlog.set(message.id, []);
-      this.#backlog.get(message.id)?.push(message);
+      this.#addToBacklog(next.message as Message[]);
     }
     this.#dispatchBacklog(id);
   }
@@ -171,6 +169,14 @@ export class Thread {
 
   #post(request: Request): void {
     this.#port.postMessage({ ...request, timestamp: timestamp() });
+  }
+
+  #addToBacklog(messages: Message[]): void {
+    for (const message of messages) {
+      const earlier = this.#backlog.get(message.id);
+      if (earlier) earlier.push(message);
+      else this.#backlog.set(message.id, [message]);
+    }
   }
 
   #dispatchBacklog(id: number): void {

@@ -10,6 +10,8 @@ import type { Waiters } from "./waiters.js";
 export interface RenewedLease {
   readonly id: number;
   readonly requestId: string;
+  readonly isRenewing: boolean;
+  readonly nextRenewal: number;
   end(error: DistlockError): void;
   release(): Promise<void>;
   refresh(): void;

@@ -41,11 +41,8 @@ export class Core {
     const servers = new Servers(config, {
       clusterChanged: (previous) => this.#clusterChanged(previous),
       tokenExpiring: (message) => post({ type: "warning", id: 0, warning: { kind: "token-expiring", message, names: [] } }),
-      streamReady: () => {
-        this.#context.waiters.interruptAll();
-        this.#refreshLeases();
-      },
-      disconnected: () => this.#refreshLeases(),
+      streamReady: () => this.#moveToStream(),
+      disconnected: () => this.#findServer(),
       pushed: (events) => pushes.apply(events),
     });
     const forget = (id: number): void => void this.#handles.delete(id);
@@ -158,10 +155,21 @@ export class Core {
     return target;
   }
 
-  /** Renews all leases now. That finds a server, and makes it push their events to its stream. */
-  #refreshLeases(): void {
+  /** Moves the waiters to a new stream, and renews all leases there, so that the server pushes their events. */
+  #moveToStream(): void {
+    const { waiters, renewer, leases } = this.#context;
+    waiters.interruptAll();
+    renewer.forgetPending();
+    for (const lease of leases.values()) lease.refresh();
+  }
+
+  /** Repeats the pending renewals. If there is none, it sends the next one early, because its success opens a new stream. */
+  #findServer(): void {
     this.#context.renewer.forgetPending();
-    for (const lease of this.#context.leases.values()) lease.refresh();
+    const leases = [...this.#context.leases.values()];
+    const due = leases.filter((lease) => lease.isRenewing);
+    if (due.length === 0 && leases.length > 0) due.push(leases.reduce((a, b) => (b.nextRenewal < a.nextRenewal ? b : a)));
+    for (const lease of due) lease.refresh();
   }
 
   /** Ends all leases, because their IDs belong to other clients in the new cluster. */

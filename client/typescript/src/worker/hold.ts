@@ -236,7 +236,8 @@ export class Hold implements LeasedHold {
     this.ended = error;
     if (lease.requestId) lease.end(error);
     if (!this.#published) return;
-    this.#context.post({ type: "ended", id: this.handleId, error: toPlain(error) });
+    // A release comes from the caller, which needs no notice of it.
+    if (!(error instanceof ReleasedError)) this.#context.post({ type: "ended", id: this.handleId, error: toPlain(error) });
     // Once the work has stopped, the caller may still release a lost hold.
     if (error instanceof LostError) setTimeout(() => this.#context.forget(this.handleId), lease.ttl);
     else this.#context.forget(this.handleId);

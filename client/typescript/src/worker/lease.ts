@@ -98,6 +98,14 @@ export class LeaseState implements RenewedLease {
     else this.ended = lostFrom(`lease ${id}`);
   }
 
+  get isRenewing(): boolean {
+    return this.#renewing;
+  }
+
+  get nextRenewal(): number {
+    return this.#nextRenewal;
+  }
+
   /** Waits for a renewal that is sent after this call. Concurrent calls share it. */
   async verify(deadline: number, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();

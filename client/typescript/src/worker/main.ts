@@ -14,8 +14,10 @@ const CANCELED = new Error("the call was canceled");
 
 const { config, port, clock, done } = workerData as WorkerData;
 joinClock(clock);
+Error.stackTraceLimit = 0; // the caller receives errors without their stacks, which are slow to capture
 
-const post = (message: Message): void => port.postMessage(message);
+/** The messages that have not been posted. Replies share a post, because each one wakes the caller's thread. */
+let outbox: Message[] = [];
 const core = new Core(config, post);
 const running = new Map<number, AbortController>();
 
@@ -31,6 +33,18 @@ port.on("message", (request: StampedRequest) => {
   if (synchronized) handleInbox();
 });
 post({ type: "started", id: 0 });
+
+/** Anything but a reply is posted at once, because the caller may read it without its event loop. */
+function post(message: Message): void {
+  outbox.push(message);
+  if (message.type !== "reply") flushOutbox();
+  else if (outbox.length === 1) process.nextTick(flushOutbox);
+}
+
+function flushOutbox(): void {
+  if (outbox.length > 0) port.postMessage(outbox);
+  outbox = [];
+}
 
 function handleInbox(): void {
   while (inbox.size > 0 && handledThisTurn < REQUESTS_PER_TURN) {
