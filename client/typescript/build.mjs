@@ -1,6 +1,6 @@
 // Builds dist. npm runs this script before it packs the package or installs it from a checkout.
 import { execFileSync, execSync } from "node:child_process";
-import { copyFileSync, existsSync, rmSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 
 // npm does not install the build tools of a directory that another project depends on. The outer
 // command's settings, such as its prefix, must not reach the inner one.
@@ -19,8 +19,7 @@ const common = { bundle: true, platform: "node", target: "node20", loader: { ".s
 // It includes ws, without that library's optional native add-ons.
 const withoutAddOns = { "process.env.WS_NO_BUFFER_UTIL": "true", "process.env.WS_NO_UTF_8_VALIDATE": "true" };
 const [worker] = buildSync({ ...common, entryPoints: ["src/worker/main.ts"], define: withoutAddOns, write: false }).outputFiles;
-copyFileSync("node_modules/ws/LICENSE", "dist/LICENSE.ws");
-const banner = { js: "/*! Includes ws (MIT License); see LICENSE.ws in @distlock/client. */" };
+const banner = { js: `/*! This file includes the library ws, under this license:\n\n${readFileSync("node_modules/ws/LICENSE", "utf8")}*/` };
 const library = { ...common, banner, entryPoints: ["src/index.ts"], define: { WORKER_SOURCE: JSON.stringify(worker.text) } };
 
 // Node loads index.js for both import and require, so a program has one copy of each error class.

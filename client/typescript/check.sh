@@ -19,6 +19,14 @@ node_modules/.bin/eslint --cache --cache-location "$tools/eslint-cache" .
 
 node --test --test-timeout=600000 --test-reporter=spec --test-concurrency=2 build/out/test/*.test.mjs
 program="node $PWD/build/out/test/program.mjs"
-(cd ../conformance && "$tools/conformance" -test.timeout 5m -test.parallel 8 -http -program "$program" -without fork,silence)
+conform() (cd ../conformance && "$tools/conformance" -test.timeout 5m -test.parallel 8 -http "$@")
+if test -z "${FULL:-}"; then
+  conform -program "$program" -without fork,silence
+else
+  conform -program "$program" -without fork
+  conform -program "$program --unary" -without fork
+  conform -program "$program" -without fork -nginx upgrade
+  conform -program "$program" -without fork -nginx plain
+fi
 cd ../../internal/test/suite/stores
 ${GO:-go} test -vet=off -count=1 -tags typescript -run '^TestTypeScript' .

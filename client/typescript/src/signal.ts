@@ -8,7 +8,7 @@ import { setMaxListeners } from "node:events";
 export class RefreshingController {
   readonly #refresh: () => void;
   #controller?: AbortController;
-  #reason?: Error;
+  #aborted?: { reason: unknown };
 
   constructor(refresh: () => void) {
     this.#refresh = refresh;
@@ -17,13 +17,13 @@ export class RefreshingController {
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = newController(this.#refresh);
-      if (this.#reason) this.#controller.abort(this.#reason);
+      if (this.#aborted) this.#controller.abort(this.#aborted.reason);
     }
     return this.#controller.signal;
   }
 
-  abort(reason: Error): void {
-    this.#reason ??= reason;
+  abort(reason: unknown): void {
+    this.#aborted ??= { reason };
     this.#controller?.abort(reason);
   }
 }

@@ -30,7 +30,7 @@ test("a timeout closes only the connections that have been silent since the atte
     else response.end("{}");
     server.emit(name);
   });
-  const client = connect(t, `http://127.0.0.1:${await listen(t, server)}`, { timeout: "3s" });
+  const client = connect(t, `http://127.0.0.1:${await listen(t, server)}`, { timeout: "3s", unary: true });
 
   // Three concurrent calls leave three connections in the pool.
   const warmup = Promise.all([1, 2, 3].map((n) => client.checkToken(`withheld${n}`, 1)));

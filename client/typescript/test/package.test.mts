@@ -31,6 +31,7 @@ test("the tarball works with import, require, a bundler and the manual's first e
   const project = await install(join(packageDir, "build", tarball));
   await assertTakesLock(project, "main.mjs");
   await assertTakesLock(project, "main.cjs");
+  assert.ok(readFileSync(join(project, "node_modules/@distlock/client/dist/index.js"), "utf8").includes(readFileSync(join(packageDir, "node_modules/ws/LICENSE"), "utf8")));
 
   const client = connect(t, server.url);
   const live: boolean[] = [];

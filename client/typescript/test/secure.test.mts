@@ -46,7 +46,7 @@ test("a new connection uses the current certificate, unless it does not match it
   const tls = { ca, cert: at("current.crt"), key: at("current.key") };
   copyFileSync(at("billing.crt"), tls.cert);
   copyFileSync(at("billing.key"), tls.key);
-  const client = connect(t, route.url, { tls });
+  const client = connect(t, route.url, { tls, unary: true }); // a stream could be dialed between two steps
   assert.equal(await principal(client), "cert:billing");
   copyFileSync(at("ops.crt"), tls.cert);
   route.redirect(server);

@@ -1,11 +1,12 @@
-// More calls than the server has HTTP connections.
+// More calls than the server has HTTP connections, without the stream.
 
 import assert from "node:assert/strict";
 import http from "node:http";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import type { Distlock } from "@distlock/client";
-import { connect, listen, serve } from "./helpers.mjs";
+import { connect as connectWith, listen, serve } from "./helpers.mjs";
 
+const connect = (t: TestContext, url: string): Distlock => connectWith(t, url, { unary: true });
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i);
 
 /** Returns a function that waits for more requests to join a queue. */

@@ -212,6 +212,7 @@ export class Acquisition implements Waiter {
     for (;;) {
       const opening = servers.awaitStream("locks/acquire", this.#deadline, this.#call.signal);
       if (opening) await opening;
+      if (opening && this.#attempt === 0) this.#restartWait();
       this.#call.signal.throwIfAborted();
       if (this.#immediate) return this.#send(false, this.#call.signal);
       this.#streaming = servers.isStreaming;

@@ -41,7 +41,7 @@ export class Core {
     const servers = new Servers(config, {
       clusterChanged: (previous) => this.#clusterChanged(previous),
       tokenExpiring: (message) => post({ type: "warning", id: 0, warning: { kind: "token-expiring", message, names: [] } }),
-      streamReady: () => this.#moveToStream(),
+      streamReady: (isNew) => this.#moveToStream(isNew),
       disconnected: () => this.#findServer(),
       pushed: (events) => pushes.apply(events),
     });
@@ -155,10 +155,11 @@ export class Core {
     return target;
   }
 
-  /** Moves the waiters to a new stream, and renews all leases there, so that the server pushes their events. */
-  #moveToStream(): void {
+  /** Moves the waiters to the stream. A new one also renews all leases, so that the server pushes their events there. */
+  #moveToStream(isNew: boolean): void {
     const { waiters, renewer, leases } = this.#context;
     waiters.interruptAll();
+    if (!isNew) return;
     renewer.forgetPending();
     for (const lease of leases.values()) lease.refresh();
   }

@@ -144,13 +144,18 @@ export class Endpoint implements Candidate {
 
   /** Fails the requests in flight. The patient ones and the health check continue, in case the server responds after all. */
   #giveUp(): void {
-    const failure = noResponse(this.#liveness.lastHeard);
-    if (this.host.isUnresolved) Object.assign(failure, { message: "no response to the DNS lookup", unsent: true });
+    const failure = this.#noResponse(this.#liveness.lastHeard);
     const requests = [...this.#inFlight];
     this.#inFlight.clear();
     this.#check = undefined;
     this.#reportSilence(failure);
     for (const [fail, { patient }] of requests) if (!patient) fail(failure);
+  }
+
+  #noResponse(since: number): Transient {
+    const failure = noResponse(since);
+    if (this.host.isUnresolved) failure.message += " to the DNS lookup";
+    return failure;
   }
 
   #reportSilence(failure: Transient): void {
@@ -213,7 +218,7 @@ export class Endpoint implements Candidate {
         (response ?? request).destroy(error);
       };
       const abort = (): void => fail(signal?.reason as Error);
-      const timer = timeout < Infinity ? setTimeout(() => fail(noResponse(started)), timeout) : undefined;
+      const timer = timeout < Infinity ? setTimeout(() => fail(this.#noResponse(started)), timeout) : undefined;
       if (lane === "watch") request.setTimeout(WATCH_SILENCE, () => fail(noResponse()));
       signal?.addEventListener("abort", abort);
       request.on("close", finish).on("error", (error) => {

@@ -3,11 +3,12 @@ import { now } from "../clock.js";
 import type { Cause, Problem, Recall } from "../info.js";
 import { jitter } from "./backoff.js";
 import type { Endpoint } from "./endpoint.js";
-import { Transient } from "./failure.js";
+import { noResponse, Transient } from "./failure.js";
 import { ATTEMPT_TIMEOUT, type Cluster, type Reply, type Servers } from "./servers.js";
 
-/** The IDs per call, which must fit into one operation of the stream. */
-const MAX_BATCH = 1500;
+/** The server's limit on IDs per call, and how many fit into one operation of the stream. */
+const MAX_BATCH = 10_000;
+const MAX_STREAMED_BATCH = 1500;
 /** For how long without a leader renewals are retried quickly, and how quickly. */
 const ELECTION_TIME = 150;
 const ELECTION_PAUSE = 40;
@@ -57,6 +58,15 @@ interface Entry {
   reject(error: unknown): void;
 }
 
+/** A key's latest renewal without a response. */
+interface Unanswered {
+  entry: Entry;
+  endpoint: Endpoint;
+  sent: number;
+  /** When the first one was sent to that endpoint. */
+  since: number;
+}
+
 interface Results {
   results: unknown[];
   requests: unknown[];
@@ -65,9 +75,10 @@ interface Results {
 /** Combines renewals that are due at about the same time into one request. Callers pace their own retries. */
 export class Renewer {
   readonly #servers: Servers;
-  /** Each key's latest unanswered renewal. */
-  readonly #unanswered = new Map<Key, { entry: Entry; endpoint: Endpoint; sent: number }>();
+  readonly #unanswered = new Map<Key, Unanswered>();
   readonly #queue = new Map<Key, Entry>();
+  /** How long the last successful renewal took. */
+  #latency = 0;
   #inFlight = 0;
   #flushAt = Infinity;
   #timer?: NodeJS.Timeout;
@@ -108,9 +119,10 @@ export class Renewer {
   }
 
   #flush(): void {
-    const { cluster, current, silencePolicy } = this.#servers;
+    const servers = this.#servers;
+    const { cluster, current } = servers;
     const due: Entry[] = [];
-    let isOverdue = false;
+    let oldest = Infinity;
     for (const entry of this.#queue.values()) {
       const earlier = this.#unanswered.get(entry.key);
       const isRepeat = earlier?.endpoint === current;
@@ -119,14 +131,23 @@ export class Renewer {
       } else if (isRepeat && current.lastHeard < earlier.sent) {
         entry.resolve(earlier.entry.promise); // it would only queue behind the earlier one
       } else {
-        isOverdue ||= isRepeat && now() - earlier.sent > silencePolicy.timeout / 2;
+        if (isRepeat) oldest = Math.min(oldest, earlier.since);
         due.push(entry);
       }
     }
     this.#queue.clear();
     this.#flushAt = Infinity;
     // The stream may be stuck behind other operations, so an overdue renewal takes another route.
-    while (due.length > 0) void this.#send(due.splice(0, MAX_BATCH), isOverdue);
+    const unary = now() - oldest > servers.silencePolicy.timeout / 2;
+    if (now() - oldest > this.#allowedDelay()) servers.failed(current, noResponse(oldest));
+    const size = !unary && servers.isStreaming ? MAX_STREAMED_BATCH : MAX_BATCH;
+    while (due.length > 0) void this.#send(due.splice(0, size), unary);
+  }
+
+  /** How long an endpoint may leave renewals unanswered although it passes health checks, as the proxy of a frozen server can. */
+  #allowedDelay(): number {
+    const { timeout, shortestTtl } = this.#servers.silencePolicy;
+    return Math.max(timeout, Math.min(3 * this.#latency, shortestTtl / 5));
   }
 
   async #send(batch: Entry[], unary: boolean): Promise<void> {
@@ -152,10 +173,15 @@ export class Renewer {
     const { cluster, endpoints } = this.#servers;
     for (;;) {
       const [endpoint, sent] = [endpoints.current, now()];
-      for (const entry of batch) this.#unanswered.set(entry.key, { entry, endpoint, sent });
+      for (const entry of batch) {
+        const earlier = this.#unanswered.get(entry.key);
+        this.#unanswered.set(entry.key, { entry, endpoint, sent, since: earlier?.endpoint === endpoint ? earlier.since : sent });
+      }
       try {
         const reply = await this.#servers.attempt<Results>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal", unary });
-        endpoint.patience.recordRenewal(now() - sent);
+        this.#latency = now() - sent;
+        endpoint.patience.recordRenewal(this.#latency);
+        for (const { key } of batch) this.#unanswered.delete(key);
         return reply;
       } catch (error) {
         if (!(error instanceof Transient) || !batch.some((entry) => this.#isLatest(entry))) throw error;

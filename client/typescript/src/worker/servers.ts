@@ -44,8 +44,8 @@ export interface Reply<T> {
 export interface Listener {
   clusterChanged(previous: string): void;
   tokenExpiring(message: string): void;
-  /** The current endpoint has a stream, which it did not have before. */
-  streamReady(): void;
+  /** The current endpoint has a stream. Unless it is new, the client has returned to an endpoint that kept it open. */
+  streamReady(isNew: boolean): void;
   /** The current endpoint has lost its stream or gone silent. */
   disconnected(): void;
   pushed(pushes: Pushes): void;
@@ -128,7 +128,7 @@ export class Servers {
     this.endpoints.failOver(endpoint, failure);
     if (endpoint === this.current) return;
     endpoint.streamer.suspend();
-    if (this.current.streamer.isReady) this.#listener.streamReady();
+    if (this.current.streamer.isReady) this.#listener.streamReady(false);
   }
 
   /** Returns an error that lists why the endpoints failed. */
@@ -240,7 +240,7 @@ export class Servers {
   #newEndpoint(host: Host, index: number, credentials: Credentials): Endpoint {
     const isCurrent = (): boolean => endpoint === this.current;
     const endpoint: Endpoint = new Endpoint(host, index, credentials, this.silencePolicy, {
-      ready: () => isCurrent() && this.#listener.streamReady(),
+      ready: () => isCurrent() && this.#listener.streamReady(true),
       ended: () => isCurrent() && this.#listener.disconnected(),
       suspect: () => isCurrent() && this.endpoints.checkStandbys(),
       silent: (failure) => {

@@ -12,6 +12,9 @@ const MAX_MESSAGE = 80_000;
 /** The longest delay that a timer supports. */
 const MAX_TIMER = 2 ** 31 - 1;
 
+/** The failures that every later operation would meet too. A member that cannot relay the stream may still forward HTTP requests. */
+const NEEDS_NEW_CONNECTION = ["NOT_LEADER", "CERTIFICATE_EXPIRED"];
+
 /** The reason when a working server has ended a stream, as for an expired token. */
 export const STREAM_REJECTED = "STREAM_REJECTED";
 
@@ -196,7 +199,7 @@ export class Stream {
       }
       const pending = this.#pending.get(id);
       pending?.settle(failure && fromFailure(failure), answer[pending.operation]);
-      if (failure?.reason === "NOT_LEADER") return this.#end(toStreamFailure(failure)); // the member may forward only HTTP requests
+      if (failure && NEEDS_NEW_CONNECTION.includes(failure.reason)) return this.#end(toStreamFailure(failure));
     }
     if (message.losses?.length || message.recalls?.length) this.#events.pushed(message, this.clusterId);
     if (works) this.#resume();
