@@ -5,7 +5,7 @@ import { EventEmitter, once } from "node:events";
 import http from "node:http";
 import type { Duplex } from "node:stream";
 import * as file from "node:test";
-import { test, type TestContext } from "node:test";
+import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type RawData, WebSocket, WebSocketServer } from "ws";
 import { aborted, connect, listen, serve } from "./helpers.mjs";
@@ -140,35 +140,38 @@ test("the option unary opens no socket", async (t) => {
   assert.equal(relay.upgrades, 0);
 });
 
-test("leases and waiters move to a socket that opens later, and to its replacement", async (t) => {
-  const relay = Object.assign(await Relay.start(t), { refuse: refusals.refuses as Relay["refuse"] });
-  const client = connect(t, relay.url);
-  await client.acquire("moving", { ttl });
-  for (let i = 0; i < 40; i++) client.acquire("moving", { ttl }).catch(() => undefined);
-  while ((await client.get("moving")).waiterCount < 40) await sleep(10);
-  relay.refuse = undefined;
-  for (let round = 0; round < 2; round++) {
-    let moved = 0;
-    relay.dropsOperation = (text) => ((moved += text.split('"acquire"').length - 1), false);
-    await once(relay, "renewal");
-    while (moved < 40) await sleep(10);
-    relay.sockets.at(-1)!.terminate();
-  }
-});
+describe("after a fault", { concurrency: true }, () => {
+  test("leases and waiters move to a socket that opens later, and to its replacement", async (t) => {
+    const relay = Object.assign(await Relay.start(t), { refuse: refusals.refuses as Relay["refuse"] });
+    const client = connect(t, relay.url);
+    await client.acquire("moving", { ttl });
+    for (let i = 0; i < 40; i++) client.acquire("moving", { ttl }).catch(() => undefined);
+    while ((await client.get("moving")).waiterCount < 40) await sleep(10);
+    relay.refuse = undefined;
+    for (let round = 0; round < 2; round++) {
+      let moved = 0;
+      relay.dropsOperation = (text) => ((moved += text.split('"acquire"').length - 1), false);
+      await once(relay, "renewal");
+      while (moved < 40) await sleep(10);
+      relay.sockets.at(-1)!.terminate();
+    }
+  });
 
-test("a renewal avoids a socket that answers only health checks", async (t) => {
-  const relay = await Relay.start(t);
-  const client = await streaming(t, relay);
-  relay.dropsOperation = isRenewal;
-  const lock = await client.acquire("stuck", { ttl: "6s" });
-  await Promise.race([once(relay, "/v1/leases/keep-alive"), aborted(lock.signal)]);
-  lock.check();
-});
+  test("a renewal avoids a socket that answers only health checks", async (t) => {
+    const relay = await Relay.start(t);
+    const client = await streaming(t, relay);
+    relay.dropsOperation = isRenewal;
+    const lock = await client.acquire("stuck", { ttl: "6s" });
+    await Promise.race([once(relay, "/v1/leases/keep-alive"), aborted(lock.signal)]);
+    lock.check();
+  });
 
-test("a renewal leaves an endpoint that answers only health checks", async (t) => {
-  const [frozen, working] = [await Relay.start(t), await Relay.start(t)];
-  frozen.dropsRequest = (path) => path.endsWith("keep-alive");
-  const lock = await connect(t, [frozen.url, working.url], { unary: true }).acquire("left", { ttl: "6s" });
-  await Promise.race([once(working, "/v1/leases/keep-alive"), aborted(lock.signal)]);
-  lock.check();
+  test("a renewal leaves an endpoint that answers only health checks", async (t) => {
+    const [frozen, working] = [await Relay.start(t), await Relay.start(t)];
+    frozen.dropsRequest = (path) => path.endsWith("keep-alive");
+    const lock = await connect(t, [frozen.url, working.url], { unary: true }).acquire("left", { ttl: "6s" });
+    await Promise.race([once(working, "/v1/leases/keep-alive"), aborted(lock.signal)]);
+    lock.check();
+    await lock.release();
+  });
 });

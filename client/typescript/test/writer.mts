@@ -8,8 +8,8 @@ import { Distlock, PostgresGuard, RedisGuard, StaleError } from "@distlock/clien
 type Methods = Record<string, (amount: string) => Promise<unknown>>;
 
 const [url, name, store, address] = process.argv.slice(2);
-// With this TTL, the client does not notice the loss of the lock until long after the test.
-const lock = await new Distlock(url).acquire([name, "second"], { ttl: "2m" });
+// With this TTL and no stream, the client does not notice the loss of the lock until long after the test.
+const lock = await new Distlock(url, { unary: true }).acquire([name, "second"], { ttl: "2m" });
 
 async function redis(): Promise<Methods> {
   const { Redis } = await import("ioredis");
