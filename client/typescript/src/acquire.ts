@@ -18,7 +18,7 @@ export async function acquire(start: () => Thread, under: Under, names: string |
   const name = args.fields.names[0] ?? "";
   const thread = start();
   const tenure = new Tenure(thread, describeLock(name), name, "lease" in under ? under.lease : undefined);
-  const request = thread.call("acquire", { ...args, handle: tenure.handle }, name, options.signal);
+  const request = thread.call("acquire", Object.assign(args, { handle: tenure.handle }), name, options.signal);
   return new Lock(tenure, await tenure.start(request, args.fields.holdAtLeast !== undefined));
 }
 

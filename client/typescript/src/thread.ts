@@ -168,7 +168,7 @@ export class Thread {
   }
 
   #post(request: Request): void {
-    this.#port.postMessage({ ...request, timestamp: timestamp() });
+    this.#port.postMessage(Object.assign(request, { timestamp: timestamp() }));
   }
 
   #addToBacklog(messages: Message[]): void {

@@ -1,4 +1,3 @@
-import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Alarm } from "../alarm.js";
 import { now } from "../clock.js";
@@ -6,6 +5,7 @@ import { formatDuration, parseDuration } from "../duration.js";
 import { DistlockError, LevelTooLowError, LostError, NotAcquiredError, NotHeldError } from "../errors.js";
 import type { AcquireArgs, Grant } from "../messages.js";
 import { Backoff, MIN_QUEUED } from "./backoff.js";
+import { Cancellation, type Signal, unlessAborted } from "./cancellation.js";
 import { type Context, randomRequestId } from "./context.js";
 import { isDefinite, lostFrom, type Transient } from "./failure.js";
 import { Hold } from "./hold.js";
@@ -32,7 +32,7 @@ export class Acquisition implements Waiter {
   readonly #context: Context;
   readonly #args: AcquireArgs;
   readonly #lease?: LeaseState;
-  readonly #call: AbortController;
+  readonly #call: Cancellation;
   #waitEnd: number;
   /** No attempt has reached a leader, so the wait has not begun. */
   #searching = true;
@@ -55,7 +55,7 @@ export class Acquisition implements Waiter {
   #attempt = 0;
   #attemptSent = 0;
   /** Interrupts the current attempt, so that another is sent. */
-  #interrupt?: AbortController;
+  #interrupt?: Cancellation;
   /** The attempt that a renewal last found without a waiting call. */
   #detached = 0;
   /** When the renewal in flight was requested. */
@@ -65,7 +65,7 @@ export class Acquisition implements Waiter {
   /** The pause after the next refusal for a different limit. */
   #limitPause = 50;
 
-  constructor(context: Context, args: AcquireArgs, lease: LeaseState | undefined, call: AbortController) {
+  constructor(context: Context, args: AcquireArgs, lease: LeaseState | undefined, call: Cancellation) {
     this.name = args.fields.names[0] ?? "";
     this.#interval = Math.min(args.ttl / 4, 5000);
     this.#context = context;
@@ -195,7 +195,7 @@ export class Acquisition implements Waiter {
     const left = this.#waitEnd - now();
     if (left <= 0) throw new NotAcquiredError(message, this.#args.wait === 0 ? "LOCK_HELD" : "WAIT_TIMEOUT", problem);
     this.#context.waiters.remove(this);
-    await sleep(Math.min(this.#limitPause, left), undefined, { signal }).catch(() => signal.throwIfAborted());
+    await unlessAborted(sleep(Math.min(this.#limitPause, left)), signal);
     this.#limitPause = Math.min(2 * this.#limitPause, 1000);
   }
 
@@ -218,7 +218,7 @@ export class Acquisition implements Waiter {
       this.#streaming = servers.isStreaming;
       if (this.#streaming) waiters.remove(this);
       else waiters.add(this);
-      const { signal } = (this.#interrupt = new AbortController());
+      const { signal } = (this.#interrupt = new Cancellation());
       try {
         if (this.#streaming || waiters.hasConnection(this)) return await this.#send(true, signal, backoff);
         await this.#idle(signal);
@@ -229,18 +229,18 @@ export class Acquisition implements Waiter {
   }
 
   /** Waits without a connection until an interruption or the end of the wait. */
-  async #idle(interruption: AbortSignal): Promise<void> {
+  async #idle(interruption: Signal): Promise<void> {
     const waitEnd = new Alarm(() => {
       this.#immediate = true; // ends the request, or returns its grant
       this.#deadline = now() + this.#context.timeout; // many waits may end at once
       this.interrupt();
     });
     waitEnd.set(this.#waitEnd);
-    await once(interruption, "abort");
+    await new Promise<void>((resolve) => interruption.addEventListener("abort", resolve));
     waitEnd.clear();
   }
 
-  #send(wait: boolean, signal: AbortSignal, backoff?: Backoff): Promise<Reply<{ hold: Grant }>> {
+  #send(wait: boolean, signal: Signal, backoff?: Backoff): Promise<Reply<{ hold: Grant }>> {
     const { servers, waiters } = this.#context;
     return servers.call("locks/acquire", () => this.#nextAttempt(wait), {
       deadline: this.#deadline,
@@ -295,7 +295,7 @@ export class Acquisition implements Waiter {
   #fields(wait: boolean, attempt: number): object {
     const left = wait ? this.#waitEnd - now() : 0;
     const waiting = left === Infinity ? { waitForever: true } : left > 0 && { wait: formatDuration(left) };
-    return { ...this.#args.fields, ...this.#ids, ...waiting, attempt, holdLimits: true };
+    return Object.assign({ attempt, holdLimits: true }, this.#args.fields, this.#ids, waiting); // several times faster than spreading
   }
 
   /** Adds a grant to its lease, without publishing it. */
@@ -364,11 +364,8 @@ export class Acquisition implements Waiter {
     this.#abandon();
     if (!this.#abandoned) return;
     this.#context.waiters.remove(this);
-    const finished = new AbortController();
     const delivered = this.#context.cleanup.wait(this.#abandoned, this.#deadline - now()).catch(() => undefined);
-    await Promise.race([delivered, once(this.#call.signal, "abort", { signal: finished.signal })]);
-    finished.abort();
-    this.#call.signal.throwIfAborted();
+    await unlessAborted(delivered, this.#call.signal);
   }
 
   #abandon(): void {

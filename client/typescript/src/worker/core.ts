@@ -4,6 +4,7 @@ import { formatDuration } from "../duration.js";
 import { closed, LostError, ReleasedError } from "../errors.js";
 import type { Config, Message, Operations } from "../messages.js";
 import { Acquisition } from "./acquisition.js";
+import type { Cancellation } from "./cancellation.js";
 import { Cleanup } from "./cleanup.js";
 import { type Context, randomRequestId, type RenewedLease } from "./context.js";
 import { Hold } from "./hold.js";
@@ -21,7 +22,7 @@ const MAX_ABANDON = 4096;
 
 type Args<K extends keyof Operations> = Parameters<Operations[K]>[0];
 type Result<K extends keyof Operations> = Promise<ReturnType<Operations[K]>>;
-type Handlers = { [K in keyof Operations]: (args: Args<K>, call: AbortController) => Result<K> };
+type Handlers = { [K in keyof Operations]: (args: Args<K>, call: Cancellation) => Result<K> };
 
 interface Stream {
   items: AsyncGenerator<unknown[]>;

@@ -8,6 +8,7 @@ import { now } from "../clock.js";
 import type { Credentials } from "../credentials.js";
 import { ExhaustedError } from "../errors.js";
 import { DialLimit } from "./backoff.js";
+import type { Signal } from "./cancellation.js";
 import type { Candidate, State } from "./endpoints.js";
 import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transient } from "./failure.js";
 import type { Host } from "./host.js";
@@ -181,7 +182,7 @@ export class Endpoint implements Candidate {
     return Object.assign(new https.Agent(options), { createConnection });
   }
 
-  async *#read(response: http.IncomingMessage, signal?: AbortSignal): AsyncGenerator<string, void> {
+  async *#read(response: http.IncomingMessage, signal?: Signal): AsyncGenerator<string, void> {
     try {
       yield* response.setEncoding("utf8") as AsyncIterable<string>;
     } catch (error) {

@@ -4,6 +4,7 @@ import { Deadline, type DeadlineCause, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { describeLock, DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type AcquireArgs, toPlain } from "../messages.js";
+import type { Signal } from "./cancellation.js";
 import type { Context } from "./context.js";
 import { lostFrom } from "./failure.js";
 import type { LeasedHold, LeaseState } from "./lease.js";
@@ -126,7 +127,7 @@ export class Hold implements LeasedHold {
   }
 
   /** Returns why the server has ended the hold, which only a release reveals. */
-  async findLoss(signal: AbortSignal): Promise<LostError> {
+  async findLoss(signal: Signal): Promise<LostError> {
     const error = await this.#call("locks/release", this.#identity, signal).catch((error: unknown) => error);
     signal.throwIfAborted();
     return lostFrom(this.subject, error instanceof NotHeldError ? error.problem : undefined);
@@ -169,7 +170,7 @@ export class Hold implements LeasedHold {
     throw this.ended;
   }
 
-  #call<T>(path: string, fields: object, signal?: AbortSignal): Promise<{ body: T }> {
+  #call<T>(path: string, fields: object, signal?: Signal): Promise<{ body: T }> {
     return this.#context.servers.call<T>(path, () => fields, { deadline: now() + this.#context.timeout, cluster: this.lease.cluster, signal });
   }
 

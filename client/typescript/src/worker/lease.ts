@@ -5,6 +5,7 @@ import { parseDuration } from "../duration.js";
 import { type DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type Handle, toPlain } from "../messages.js";
 import { renewalPause } from "./backoff.js";
+import type { Cancellation, Signal } from "./cancellation.js";
 import type { Context, RenewedLease } from "./context.js";
 import { isDefinite, lostFrom } from "./failure.js";
 import type { LeaseResult, Loss, RecallEntry, Renewal } from "./renewer.js";
@@ -57,7 +58,7 @@ export class LeaseState implements RenewedLease {
   /** The holds that no renewal has vouched for yet. */
   readonly unvouched = new Set<LeasedHold>();
   /** The acquisitions under this lease, which end with it. */
-  readonly acquiring = new Set<AbortController>();
+  readonly acquiring = new Set<Cancellation>();
   readonly requests = new RequestSequence();
   ended?: DistlockError;
   report: LeaseReport;
@@ -107,7 +108,7 @@ export class LeaseState implements RenewedLease {
   }
 
   /** Waits for a renewal that is sent after this call. Concurrent calls share it. */
-  async verify(deadline: number, signal: AbortSignal): Promise<void> {
+  async verify(deadline: number, signal: Signal): Promise<void> {
     signal.throwIfAborted();
     if (this.ended) throw this.ended;
     const error = await new Promise<Error | undefined>((resolve) => {

@@ -1,4 +1,5 @@
 import { Alarm } from "../alarm.js";
+import type { Signal } from "./cancellation.js";
 import { Queue } from "./queue.js";
 
 /** Limits how many attempts are in flight, and so how many connections they open. */
@@ -11,7 +12,7 @@ export class Pool {
   }
 
   /** Waits for a slot. It returns false, without one, if the deadline passes or the signal aborts first. */
-  take(deadline: number, signal?: AbortSignal): true | Promise<boolean> {
+  take(deadline: number, signal?: Signal): true | Promise<boolean> {
     if (this.#free > 0) {
       this.#free--;
       return true;

@@ -1,5 +1,7 @@
 // One attempt of a call, which either an HTTP request or the stream carries.
 
+import type { Signal } from "./cancellation.js";
+
 /**
  * How a request gets a connection if there is no stream. Each lane has its own limit, so that none can
  * block another: a Pool for calls and one for cleanup, Waiters for waits, and batching for renewals.
@@ -14,7 +16,7 @@ export interface Outgoing {
   lane: Lane;
   /** Milliseconds for the whole exchange, or Infinity. */
   timeout: number;
-  signal?: AbortSignal;
+  signal?: Signal;
   /** The request outlasts its server's silence, because even a late response is useful. */
   patient?: boolean;
   /** Called once an HTTP request has been written to its connection. */

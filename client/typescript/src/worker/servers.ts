@@ -4,6 +4,7 @@ import { Credentials } from "../credentials.js";
 import { ExhaustedError, LevelTooLowError, NotHeldError, UnavailableError } from "../errors.js";
 import type { Config } from "../messages.js";
 import { Backoff } from "./backoff.js";
+import { type Signal, unlessAborted } from "./cancellation.js";
 import { Endpoint } from "./endpoint.js";
 import { Endpoints } from "./endpoints.js";
 import { isDefinite, NoRoomError, Transient } from "./failure.js";
@@ -52,7 +53,7 @@ export interface Listener {
 }
 
 export interface AttemptOptions {
-  signal?: AbortSignal;
+  signal?: Signal;
   lane?: Lane;
   onSent?: () => void;
   /** Avoids the stream. */
@@ -109,7 +110,7 @@ export class Servers {
   }
 
   /** Opens a stream if one is due. It returns a promise if a call should wait for that, which takes at most half of the call's time. */
-  awaitStream(path: string, deadline: number, signal?: AbortSignal): Promise<void> | undefined {
+  awaitStream(path: string, deadline: number, signal?: Signal): Promise<void> | undefined {
     if (this.#unary || !OPERATIONS[path] || this.#streamFor(path)) return undefined;
     const { streamer } = this.current;
     streamer.open();
@@ -215,7 +216,7 @@ export class Servers {
       if (unusable.size === choices) throw this.unavailable("no connection is possible");
       const stayed = this.current === endpoint;
       const pause = backoff.nextPause(stayed ? 1 : choices, options.lane === "wait" ? now() - started : 0);
-      await sleep(Math.max(Math.min(pause, deadline - now()), 1), undefined, { signal }).catch(() => signal?.throwIfAborted());
+      await unlessAborted(sleep(Math.max(Math.min(pause, deadline - now()), 1)), signal);
       levelDeadline = tooLow ? Math.min(levelDeadline, deadline, started + LEVEL_TIMEOUT) : Infinity;
       if (tooLow && now() + 1 >= levelDeadline) throw new LevelTooLowError(tooLow.message, tooLow.reason);
       if (now() + 1 >= deadline) throw this.unavailable();

@@ -8,6 +8,7 @@
 
 import { now } from "../clock.js";
 import { streamPause } from "./backoff.js";
+import type { Signal } from "./cancellation.js";
 import type { Transient } from "./failure.js";
 import type { Patience } from "./liveness.js";
 import { type Socket, Stream, STREAM_REJECTED, type StreamEvents } from "./stream.js";
@@ -87,7 +88,7 @@ export class Streamer {
   }
 
   /** Waits while the stream is awaited, but not beyond a time or an abort. */
-  wait(until: number, signal?: AbortSignal): Promise<void> {
+  wait(until: number, signal?: Signal): Promise<void> {
     return new Promise((resolve) => {
       const resume = (): void => {
         this.#waiting.delete(resume);
