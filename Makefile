@@ -193,11 +193,11 @@ python-integration: ## test the Python SQL guards with asyncpg, psycopg, pg8000,
 	cd internal/test/suite/stores && PYTHON_WITH_DRIVERS=$(TOOLS)/python-drivers/bin/python $(GO) test -vet=off -count=1 -timeout 5m -v -run '^TestPythonDrivers$$' .
 
 .PHONY: typescript
-typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server)
+typescript: build ## build, lint and test the TypeScript client (needs Node.js 20 with npm, postgresql, redis-server; with FULL=1 also nginx-light)
 	client/typescript/check.sh $(TOOLS)/typescript $(CURDIR)/distlock
 
 .PHONY: java
-java: build ## build, analyze and test the Java client, without its adapters' slow cases (needs JDK 17 with Maven)
+java: build ## build, analyze and test the Java client, without its adapters' slow cases (needs JDK 17 with Maven; with FULL=1 also nginx-light)
 	client/java/check.sh $(TOOLS)/java $(CURDIR)/distlock
 
 .PHONY: java-integration
@@ -211,7 +211,7 @@ conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists 
 ##@ Integration with third-party tools
 
 INTEGRATION := packages image package-installs client-installs workers kubernetes recipes orms openapi model stores \
-	python-integration java-integration python typescript compatibility
+	python-integration java-integration python typescript java compatibility
 
 .PHONY: integration
 integration: ## run the suites that drive third-party tools, and list those that fail; INTEGRATION selects some (see docs/dev/testing.md)

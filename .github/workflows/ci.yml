@@ -70,7 +70,7 @@ jobs:
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v3
-      - run: .ci/install lintian man-db qemu-user-static rpm spin systemd
+      - run: .ci/install lintian man-db nginx-light qemu-user-static rpm spin systemd
       - run: make integration
 
   kubernetes:

@@ -30,6 +30,13 @@ func pythonProgram(command string) string {
 	return "-program 'env PYTHONPATH=../python/src /usr/bin/python3 -B ../python/tests/" + command + "'"
 }
 
+const buildTypeScript = "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && "
+
+// javaProgram returns the flags that select the Java client's program.
+func javaProgram(option string) string {
+	return `-http -program "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -cp $classes io.github.distlock.ConformanceProgram ` + option + `"`
+}
+
 // buildJava compiles the Java client with its program, and sets $classes to their class path.
 const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
 	"dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath && " +
@@ -61,10 +68,10 @@ var layers = append([]layer{
 	delayedResponses("python unary", "", pythonProgram("program.py --unary")),
 	delayedResponses("asyncio", "", pythonProgram("program_async.py")),
 	delayedResponses("asyncio unary", "", pythonProgram("program_async.py --unary")),
-	delayedResponses("typescript", "(cd client/typescript && node build.mjs && node_modules/.bin/esbuild test/program.mts --outfile=build/program.mjs) && ",
-		"-http -program 'node ../typescript/build/program.mjs'"),
-	delayedResponses("java", buildJava,
-		`-http -program "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -cp $classes io.github.distlock.ConformanceProgram"`),
+	delayedResponses("typescript", buildTypeScript, "-http -program 'node ../typescript/build/program.mjs'"),
+	delayedResponses("typescript unary", buildTypeScript, "-http -program 'node ../typescript/build/program.mjs --unary'"),
+	delayedResponses("java", buildJava, javaProgram("")),
+	delayedResponses("java unary", buildJava, javaProgram("--unary")),
 	test("crashes", 12, time.Minute, "internal/test/suite/faults", "TestCrashes|TestLeaderCrashesBeforeWrite"),
 	test("mistakes", 10, time.Minute, "internal/test/suite/faults", "TestMistakes"),
 	test("history", 6, time.Minute, "internal/test/suite/faults", "TestHistoryMatchesOracle"),

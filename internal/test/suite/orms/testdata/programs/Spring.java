@@ -34,7 +34,7 @@ public class Spring {
         context.register(Spring.class, Payments.class);
         context.refresh();
 
-        Distlock client = Distlock.builder(System.getenv("DISTLOCK_URL")).build();
+        Distlock client = Distlock.builder(System.getenv("DISTLOCK_URL")).unary(true).build();
         Hold lock = client.acquire("billing", LockOptions.defaults().shared().ttl(Duration.ofHours(1)));
         for (var input = new Scanner(System.in); input.hasNextLine(); input.nextLine()) {
             try {

@@ -27,7 +27,8 @@ public final class Writer {
     public static void main(String[] args) throws Exception {
         String name = URLDecoder.decode(args[1], UTF_8); // the JVM decodes arguments by the locale
         DATABASE.setURL(args[2]);
-        Hold hold = Distlock.builder(args[0]).build().acquire(List.of(name, "second"), LockOptions.defaults().ttl(Duration.ofMinutes(2)));
+        // Without the stream, the writer does not notice that its lock is broken, so the guard must refuse it.
+        Hold hold = Distlock.builder(args[0]).unary(true).build().acquire(List.of(name, "second"), LockOptions.defaults().ttl(Duration.ofMinutes(2)));
         List<Pass> passes = List.of(hold.pass(name), hold.pass("second"));
         try (Connection connection = DATABASE.getConnection()) {
             execute(connection, GUARD.schema());
