@@ -51,7 +51,7 @@ if hasattr(os, "register_at_fork"):
 def _connect(endpoint: str) -> Any:
     """Loads grpcio and returns a stub. Raises DistlockError if every call would hang."""
     import grpc.experimental.gevent
-    from grpc._cython import cygrpc  # type: ignore[attr-defined]
+    from grpc._cython import cygrpc  # type: ignore[attr-defined, unused-ignore]
 
     from .stubs.distlock_pb2_grpc import DistlockStub
 
