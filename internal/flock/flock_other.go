@@ -13,4 +13,6 @@ const Supported = false
 
 func try(*os.File) (bool, error) { return false, errors.ErrUnsupported }
 
+func unlock(*os.File) error { return nil }
+
 func stat(fs.FileInfo) fileIDs { return fileIDs{} }

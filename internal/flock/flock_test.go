@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"syscall"
 	"testing"
 )
 
@@ -31,6 +32,28 @@ func TestTry(t *testing.T) {
 	first.Close()
 	if ok, err := Try(second); !ok || err != nil {
 		t.Fatal(ok, err)
+	}
+}
+
+// TestReleaseIgnoresCopies uses a duplicate descriptor, as a child process has before it executes.
+func TestReleaseIgnoresCopies(t *testing.T) {
+	dir := t.TempDir()
+	for range 2 {
+		f, err := os.Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if ok, err := Try(f); !ok || err != nil {
+			t.Fatalf("Try = %v, %v; want the lock", ok, err)
+		}
+		duplicate, err := syscall.Dup(int(f.Fd()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer syscall.Close(duplicate)
+		if err := Release(f); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

@@ -26,6 +26,8 @@ func try(f *os.File) (bool, error) {
 	}
 }
 
+func unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
+
 func stat(info fs.FileInfo) fileIDs {
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
 		return fileIDs{int(s.Uid), int(s.Gid), uint64(s.Dev), true}

@@ -171,7 +171,7 @@ func BackupDirectory(dir string, to io.Writer, version string, now time.Time) (B
 }
 
 // lockStopped locks the directory of a server, which must be stopped.
-func lockStopped(dir string) (*os.File, error) {
+func lockStopped(dir string) (*datadir.LockedFile, error) {
 	if _, err := os.Stat(filepath.Join(dir, datadir.IdentityFile)); err != nil {
 		if !errors.Is(err, os.ErrNotExist) {
 			return nil, err

@@ -45,7 +45,7 @@ func Check(dir, nodeID string) error {
 // directory is the locked data directory of a running node, with the identity stored in it.
 type directory struct {
 	path    string
-	lock    *os.File
+	lock    *datadir.LockedFile
 	life    *lifecycle
 	hasPort bool
 

@@ -95,7 +95,7 @@ func CannotWrite(dir string, err error) error {
 
 // Lock locks a data directory until the returned file is closed. Errors: ErrLocked, file system
 // errors.
-func Lock(dir string) (*os.File, error) {
+func Lock(dir string) (*LockedFile, error) {
 	f, err := os.OpenFile(filepath.Join(dir, LockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, CannotWrite(dir, err)
@@ -109,8 +109,14 @@ func Lock(dir string) (*os.File, error) {
 		f.Close()
 		return nil, ErrLocked
 	}
-	return f, nil
+	return &LockedFile{f}, nil
 }
+
+// LockedFile is the lock file of a data directory.
+type LockedFile struct{ *os.File }
+
+// Close releases the lock.
+func (l *LockedFile) Close() error { return flock.Release(l.File) }
 
 // Supported reports whether this system can lock a data directory. Windows cannot. Tests change it.
 var Supported = flock.Supported
