@@ -271,6 +271,20 @@ func TestChildIsStoppedAfterItsParent(t *testing.T) {
 	}
 }
 
+// TestSignalsDoNotWaitForTracer keeps the tracer's thread from running, as a busy machine does.
+func TestSignalsDoNotWaitForTracer(t *testing.T) {
+	w := startWithoutLoop(t, `echo $$; exec sleep 1000`)
+	defer killAll(w)
+	starved := make(chan struct{})
+	defer close(starved)
+	w.tracer.run(func() { <-starved })
+	w.beginPause()
+	w.checkPause()
+	if !w.pause.signaled[w.pid] {
+		t.Error("the first pass sent no SIGSTOP")
+	}
+}
+
 // TestNextPauseContinuesSelfStoppedProcess begins a pause before the watchdog has noticed a process that stopped itself.
 func TestNextPauseContinuesSelfStoppedProcess(t *testing.T) {
 	w := startWithoutLoop(t, `echo $$; exec sleep 1000`)

@@ -71,10 +71,16 @@ func (t *tracer) close() {
 
 // hold stops all threads of the wanted members. ok is false if the tracer is still busy.
 func (t *tracer) hold(wanted, all []member) (_ traceResult, ok bool) {
-	result, family, isAllowed := &traceResult{refused: map[int]bool{}}, processesOf(all), t.works()
+	result, family := &traceResult{refused: map[int]bool{}}, processesOf(all)
+	if !t.works() { // on a busy machine, waiting for the tracer's thread would delay SIGSTOP
+		for _, m := range wanted {
+			result.refused[m.pid] = true
+		}
+		return *result, true
+	}
 	ok = t.run(func() {
 		for _, m := range wanted {
-			if !isAllowed || (m.isIn(family) && !t.holdThreads(m.process, result)) {
+			if m.isIn(family) && !t.holdThreads(m.process, result) {
 				result.refused[m.pid] = true
 			}
 		}
