@@ -73,9 +73,7 @@ func (s *streamService) serve(ctx context.Context, stream multiplexStream) (err 
 		if rejected, ok := errors.AsType[*auth.AuthError](err); ok {
 			call.caller.auditDenial(err)
 			mayReconnect = mayReconnect || rejected.Reason == auth.TokenExpired || rejected.Reason == auth.IssuerUnavailable
-			if rejected.Reason == auth.IssuerUnavailable { // it would imply that the operations in flight had no effect
-				err = lease.ErrOutcomeUnknown
-			}
+			err = streamError(err)
 		}
 		port.Close(mayReconnect)
 	}()
@@ -401,4 +399,13 @@ func failure(err error) *pb.Failure {
 		Code: int32(reason.Code(info.GetReason())), Message: truncateMessage(err.Error()), Reason: info.GetReason(),
 		Metadata: info.GetMetadata(), Problem: problem,
 	}
+}
+
+// streamError returns the error with which a stream ends. ISSUER_UNAVAILABLE would imply that the
+// operations in flight had no effect.
+func streamError(err error) error {
+	if rejected, ok := errors.AsType[*auth.AuthError](err); ok && rejected.Reason == auth.IssuerUnavailable {
+		return lease.ErrOutcomeUnknown
+	}
+	return err
 }

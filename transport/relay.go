@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -18,13 +17,16 @@ import (
 	"github.com/distlock/distlock/transport/limits"
 )
 
+// relayLevel rules out a leader that would ignore a field that matters, because a relay does not
+// inspect the operations. It must cover every level in ignoredByOlderBuilds.
+const relayLevel = machine.LevelUnused
+
 // relay passes a Multiplex stream of the HTTP gateway on to the leader, because HTTP clients cannot
 // follow a redirect. As with a forwarded call, this node authenticates and the leader authorizes.
 // isRelayed is false if this node must serve the stream itself.
 func (f *forwarder) relay(ctx context.Context, in multiplexStream) (isRelayed bool, _ error) {
 	call := callOf(ctx)
-	// A leader with an older build could ignore a field, so every member must run this one.
-	if !call.conn.inMemory || f.cluster == nil || f.alone || !f.gate.reached(machine.NewestLevel) {
+	if !call.conn.inMemory || f.cluster == nil || f.alone || !f.gate.reached(relayLevel) {
 		return false, nil
 	}
 	wait, stopWaiting := context.WithTimeout(ctx, f.leaderTimeout)
@@ -54,10 +56,7 @@ func (f *forwarder) relay(ctx context.Context, in multiplexStream) (isRelayed bo
 		}
 	}()
 	err = relayResponses(out, in)
-	if rejected, ok := errors.AsType[*auth.AuthError](context.Cause(ctx)); ok && rejected.Reason == auth.IssuerUnavailable {
-		return true, lease.ErrOutcomeUnknown // as in serve
-	}
-	return true, call.caller.auditDenial(cmp.Or(context.Cause(ctx), err))
+	return true, streamError(call.caller.auditDenial(cmp.Or(context.Cause(ctx), err)))
 }
 
 // relayRequests forwards the client's messages without decoding them. An Empty carries any message, as unknown fields.

@@ -135,6 +135,7 @@ class Clock(selectors.SelectSelector):
     """A selector that advances the time instead of waiting."""
 
     time = 0.0
+    suspended = 0.0  # counts for deadlines, but not for timers
 
     def select(self, timeout: Optional[float] = None) -> Any:
         assert timeout is not None and self.time < 10_000, "the test waits forever"

@@ -5,10 +5,10 @@ The client's background loop is the test's own, so every run is the same.
 
 import asyncio
 import functools
-import selectors
 from typing import Any, Awaitable, Callable, Dict, List, Optional, Tuple
 
 import pytest
+from network import Clock
 
 import distlock
 from distlock import callbacks, clock, thread
@@ -17,18 +17,6 @@ from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
 
 TTL = 12  # so renewals are 4 s apart, and each promises 10 s
-
-
-class Clock(selectors.SelectSelector):
-    """A selector that advances the time instead of waiting."""
-
-    time = 0.0
-    suspended = 0.0  # counts for deadlines, but not for timers
-
-    def select(self, timeout: Optional[float] = None) -> Any:
-        assert timeout is not None and self.time < 10_000, "the test waits forever"
-        self.time += timeout
-        return []
 
 
 class World:

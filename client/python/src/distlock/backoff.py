@@ -13,12 +13,12 @@ MAX_DIAL_PAUSE = 0.5
 MAX_RENEWAL_PAUSE = 2.0
 MIN_QUEUED = 0.25  # seconds after which a wait or watch counts as accepted by its server
 
-_rng = random.SystemRandom()  # programs may seed the global generator alike
+rng = random.SystemRandom()  # programs may seed the global generator alike
 
 
 def jitter(pause: float) -> float:
     """Returns a random time from half of a pause to all of it."""
-    return pause * _rng.uniform(0.5, 1)
+    return pause * rng.uniform(0.5, 1)
 
 
 class Backoff:

@@ -8,11 +8,10 @@ import asyncio
 import enum
 import itertools
 import math
-import random
 import re
 from typing import List, Optional, Sequence, Tuple
 
-from .backoff import DialLimit
+from .backoff import DialLimit, rng
 from .clock import now
 from .connection import HEALTH_CHECK, Connection, Priority, Rpc
 from .credentials import TLSFiles
@@ -27,11 +26,9 @@ MAX_REBALANCE_PAUSE = 5.0  # seconds between attempts to get another member from
 MIN_SILENCE, MAX_SILENCE = 0.25, 1.0  # seconds
 PATIENCE_FACTOR, MAX_PATIENCE = 3, 10.0  # a slow server may be silent for this multiple of its response time, up to so many seconds
 
-_rng = random.SystemRandom()
-
 
 class State(enum.IntEnum):
-    """What the client knows about an endpoint. Lower values are better."""
+    """An endpoint's connection state. Lower values are better."""
 
     READY = 0
     DIALING = 1
@@ -271,7 +268,7 @@ class Endpoints:
             return
         due = [e for e in endpoints if e.state in (State.IDLE, State.DOWN) and now() - e.dialed_at >= STANDBY_PAUSE]
         if due:
-            self._dial_ahead(_rng.choice(due))
+            self._dial_ahead(rng.choice(due))
 
     def _dial_ahead(self, endpoint: Endpoint) -> None:
         self.connect(endpoint)
