@@ -1,9 +1,10 @@
 // Virtual time for the tests of the worker's modules.
 
 import type { TestContext } from "node:test";
-import { syncClock, timestamp } from "../src/clock.js";
+import clock from "../src/clock.js";
 
 const realImmediate = setImmediate;
+let time = 0;
 
 /** Lets promises settle and batches flush. */
 export function nextTurn(): Promise<void> {
@@ -12,16 +13,17 @@ export function nextTurn(): Promise<void> {
 
 /** Advances the lease clock without running any timer, as when the thread is stopped. */
 export function stall(milliseconds: number): void {
-  syncClock(timestamp() + milliseconds);
+  time += milliseconds;
 }
 
-/** Replaces setTimeout for one test, and returns a function that advances it together with the lease clock. */
-export function virtualTime(t: TestContext): (milliseconds: number) => Promise<void> {
+/** Replaces setTimeout and the lease clock for one test, and returns a function that advances both in steps. */
+export function virtualTime(t: TestContext, step = 50): (milliseconds: number) => Promise<void> {
   t.mock.timers.enable({ apis: ["setTimeout"] });
+  t.mock.method(clock, "now", () => time);
   return async (milliseconds) => {
-    for (let left = milliseconds; left > 0; left -= 50) {
-      stall(Math.min(left, 50));
-      t.mock.timers.tick(Math.min(left, 50));
+    for (let left = milliseconds; left > 0; left -= step) {
+      stall(Math.min(left, step));
+      t.mock.timers.tick(Math.min(left, step));
       await nextTurn();
     }
     await nextTurn();

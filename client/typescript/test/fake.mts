@@ -1,0 +1,37 @@
+// A lone endpoint without a network, whose requests a test answers.
+
+import type { TestContext } from "node:test";
+import clock from "../src/clock.js";
+import { Servers } from "../src/worker/servers.js";
+
+export interface FakeRequest {
+  sent: number;
+  resolve(body: object): void;
+  reject(error: Error): void;
+}
+
+export interface FakeServer {
+  servers: Servers;
+  requests: FakeRequest[];
+  /** Simulates the response to another call. */
+  sendSomethingElse(): void;
+}
+
+export function fakeServer(t: TestContext, onRequest?: (request: FakeRequest) => void): FakeServer {
+  const ignore = (): void => undefined;
+  const listener = { clusterChanged: ignore, tokenExpiring: ignore, streamReady: ignore, disconnected: ignore, pushed: ignore };
+  const servers = new Servers({ endpoints: ["http://locks.invalid"], timeout: 10_000, unary: true }, listener);
+  const requests: FakeRequest[] = [];
+  let lastHeard = -Infinity;
+  Object.defineProperty(servers.current, "lastHeard", { get: () => lastHeard });
+  t.mock.method(servers.current, "check", ignore);
+  t.mock.method(servers.current, "send", async () => {
+    const body = await new Promise<object>((resolve, reject) => {
+      const request = { sent: clock.now(), resolve, reject };
+      requests.push(request);
+      onRequest?.(request);
+    });
+    return { body, clusterId: "", streamed: false };
+  });
+  return { servers, requests, sendSomethingElse: () => void (lastHeard = clock.now()) };
+}
