@@ -102,6 +102,21 @@ test("a failed stream is replaced only after a success and a growing pause", asy
   assert.ok(sockets.length >= 5 && sockets.length <= 8, `${sockets.length} sockets in 10 s, want 5 to 8`);
 });
 
+test("a proxy's errors prompt dials at a limited rate, which do not lengthen the pause", async (t) => {
+  const fixture = new Fixture(t);
+  const { streamer, sockets, advance } = fixture;
+  for (let i = 0; i < 200; i++) {
+    streamer.redial();
+    fixture.socket.emit("error");
+    await advance(50);
+  }
+  const dials = sockets.length;
+  assert.ok(dials >= 20 && dials <= 60, `${dials} sockets in 10 s, want 20 to 60`);
+  streamer.recordSuccess();
+  await advance(500);
+  assert.equal(sockets.length, dials + 1);
+});
+
 test("a stream that has lasted is replaced by the next call", async (t) => {
   const { streamer, socket, advance, events } = await Fixture.ready(t);
   await advance(1000);

@@ -11,6 +11,8 @@ export class Transient extends Error {
   unsent = false;
   /** A retry at the same endpoint would fail in the same way. */
   permanent = false;
+  /** The response came from a proxy or an unrelated server. */
+  foreign = false;
   /** Nothing came back, so the endpoint's other connections may be dead too. */
   silent = false;
   /** When the silence began. Connections that have had a response since then count as alive. */
@@ -80,8 +82,8 @@ export function fromResponse(status: number, body: string): Error {
   const failure = parseObject(body) as Failure | undefined;
   if (typeof failure?.reason !== "string" || typeof failure.code !== "number") {
     if (body.includes("HTTP request to an HTTPS server")) return mismatch("the server requires TLS; use https://");
-    if (status >= 500 || [408, 429, 499].includes(status)) return new Transient(`HTTP status ${status}`);
-    return new Transient(`HTTP status ${status} without a distlock response; check the URL and any proxy`, { permanent: true, unsent: status >= 300 });
+    if (status >= 500 || [408, 429, 499].includes(status)) return new Transient(`HTTP status ${status}`, { foreign: true });
+    return new Transient(`HTTP status ${status} without a distlock response; check the URL and any proxy`, { foreign: true, permanent: true, unsent: status >= 300 });
   }
   return fromFailure(failure);
 }

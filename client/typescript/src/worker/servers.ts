@@ -86,6 +86,8 @@ export class Servers {
   readonly #pools: Partial<Record<Lane, Pool>> = { call: new Pool(POOL_SIZE), cleanup: new Pool(POOL_SIZE) };
   /** Set from the first failure without a server's response until the next response. */
   #silence?: { since: number; reported: boolean };
+  /** A stream has worked, so the endpoints are not simply wrong. */
+  #hasStreamed = false;
 
   constructor(config: Config, listener: Listener) {
     const credentials = new Credentials(config, (message) => listener.tokenExpiring(message));
@@ -153,9 +155,10 @@ export class Servers {
     const sent = now();
     const clusterId = path === "cluster/status" ? "" : cluster.id; // any cluster may report its status
     const { lane = "call", signal, onSent } = options;
+    let stream: Stream | undefined;
     try {
       const request = { path, fields, clusterId, timeout, lane, signal, onSent, patient: lane === "renewal" || options.once };
-      const stream = options.unary ? undefined : this.#streamFor(path);
+      stream = options.unary ? undefined : this.#streamFor(path);
       const response = await (stream?.send<T>(request) ?? current.send<T>(request));
       this.#failures.delete(current);
       this.#silence = undefined;
@@ -164,6 +167,8 @@ export class Servers {
       return { body: response.body, sent, cluster, streamed: response.streamed };
     } catch (error) {
       if (error instanceof Transient) {
+        const lackedStream = !stream && OPERATIONS[path] !== undefined;
+        if (error.foreign && lackedStream) this.#fallBackToStream(current, error);
         this.#observe(cluster, error.cluster);
         this.failed(current, error);
       } else if (isDefinite(error)) {
@@ -223,6 +228,12 @@ export class Servers {
     }
   }
 
+  /** Handles a proxy's response to an operation that a stream could carry. The proxy may forward nothing else. */
+  #fallBackToStream(endpoint: Endpoint, failure: Transient): void {
+    if (this.#hasStreamed) failure.permanent = false;
+    endpoint.streamer.redial();
+  }
+
   /** Waits until an attempt may use a connection, and returns the pool whose slot it then has. */
   async #takeSlot(path: string, { lane = "call", deadline, signal }: RetryOptions): Promise<Pool | undefined> {
     signal?.throwIfAborted();
@@ -241,7 +252,10 @@ export class Servers {
   #newEndpoint(host: Host, index: number, credentials: Credentials): Endpoint {
     const isCurrent = (): boolean => endpoint === this.current;
     const endpoint: Endpoint = new Endpoint(host, index, credentials, this.silencePolicy, {
-      ready: () => isCurrent() && this.#listener.streamReady(true),
+      ready: () => {
+        this.#hasStreamed = true;
+        if (isCurrent()) this.#listener.streamReady(true);
+      },
       ended: () => isCurrent() && this.#listener.disconnected(),
       suspect: () => isCurrent() && this.endpoints.checkStandbys(),
       silent: (failure) => {

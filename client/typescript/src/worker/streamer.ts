@@ -4,10 +4,11 @@
 //                    |          |
 //                    +----------+--> it fails -> HTTP requests -> a success and a pause -> opening
 //
-// So an old server, a full one, and a proxy that refuses upgrades need no handling of their own.
+// So an old server, a full one, and a proxy that refuses upgrades need no handling of their own. If a proxy
+// fails the HTTP requests too, each of them prompts another dial.
 
 import { now } from "../clock.js";
-import { streamPause } from "./backoff.js";
+import { DialLimit, streamPause } from "./backoff.js";
 import type { Signal } from "./cancellation.js";
 import type { Transient } from "./failure.js";
 import type { Patience } from "./liveness.js";
@@ -39,6 +40,7 @@ export class Streamer {
   /** A stream has failed, and no HTTP request has succeeded since. */
   #needsSuccess = false;
   #pause?: NodeJS.Timeout;
+  readonly #redials = new DialLimit();
 
   /** `events` are those of the current stream, except for pushes, which any stream delivers. */
   constructor(dialer: Dialer, patience: Patience, events: StreamEvents) {
@@ -107,6 +109,17 @@ export class Streamer {
     this.#needsSuccess = false;
     if (this.#stream?.state === "silent") this.#retire();
     this.open();
+  }
+
+  /** Dials without waiting for a success or the pause, because a proxy that forwards only the stream lets no HTTP request succeed. */
+  redial(): void {
+    const isUsable = this.#stream !== undefined && this.#stream.state !== "silent";
+    if (isUsable || !this.#redials.allowsDial()) return;
+    this.#redials.failed("", now());
+    this.#failures = Math.min(this.#failures, 1); // these dials must not lengthen the pause after the outage
+    clearTimeout(this.#pause);
+    this.#pause = undefined;
+    this.recordSuccess();
   }
 
   /** Opens no more streams until the next call. */
