@@ -19,6 +19,8 @@ export interface WorkerData {
   clock: BigInt64Array;
   /** Becomes 1 when close has finished. An exiting process can wait only on shared memory. */
   done: Int32Array;
+  /** Grows while close runs, which shows an exiting process that the worker is alive. */
+  heartbeat: Int32Array;
 }
 
 /** Identifies a lock or lease in both threads, and carries its Deadline. */

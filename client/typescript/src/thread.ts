@@ -5,7 +5,7 @@ import { closed, ClosedError, type DistlockError, UnavailableError, withLock } f
 import type { Warning } from "./info.js";
 import { type Config, fromPlain, type Message, type Notice, type Operations, type Request, toPlain, type WorkerData } from "./messages.js";
 
-/** How long an exiting process waits for its workers, which give the servers two seconds. */
+/** How long an exiting process waits for a worker without a heartbeat. */
 const EXIT_TIMEOUT = 3000;
 const IDLE_CHECK_INTERVAL = 250;
 
@@ -31,7 +31,7 @@ export class Thread {
       void thread.#releaseAllButKept();
     }
     const deadline = now() + EXIT_TIMEOUT;
-    for (const thread of threads) Atomics.wait(thread.#done, 0, 0, deadline - now());
+    for (const thread of threads) thread.#blockUntilClosed(deadline);
   };
 
   readonly subscribers = new Map<number, Subscriber>();
@@ -41,6 +41,7 @@ export class Thread {
   readonly #worker: Worker;
   readonly #port: MessagePort;
   readonly #done = new Int32Array(new SharedArrayBuffer(4));
+  readonly #heartbeat = new Int32Array(new SharedArrayBuffer(4));
   readonly #warn: (warning: Warning) => void;
   readonly #pending = new Map<number, (reply: Reply) => void>();
   /** Messages that flush has taken from the port but not yet dispatched, by their ID. */
@@ -54,7 +55,7 @@ export class Thread {
 
   constructor(config: Config, warn: (warning: Warning) => void) {
     const { port1, port2 } = new MessageChannel();
-    const workerData: WorkerData = { config, port: port2, clock: shareClock(), done: this.#done };
+    const workerData: WorkerData = { config, port: port2, clock: shareClock(), done: this.#done, heartbeat: this.#heartbeat };
     // The worker must not inherit the program's preloads, loaders and --input-type.
     const env = { ...process.env, NODE_OPTIONS: "" };
     this.#worker = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], env, workerData, transferList: [port2] });
@@ -159,6 +160,17 @@ export class Thread {
     const keep = [...this.#kept];
     await this.call("close", { keep, linger }).catch(() => undefined);
     if (keep.length === 0) await this.keepAlive(this.#worker.terminate());
+  }
+
+  /** Blocks until the worker has finished its close. Its heartbeats extend the deadline. */
+  #blockUntilClosed(deadline: number): void {
+    let seen = 0;
+    while (Atomics.wait(this.#done, 0, 0, deadline - now()) === "timed-out") {
+      const beats = Atomics.load(this.#heartbeat, 0);
+      if (beats === seen) return;
+      seen = beats;
+      deadline = now() + EXIT_TIMEOUT;
+    }
   }
 
   #updateReference(): void {

@@ -8,7 +8,7 @@ import * as file from "node:test";
 import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type RawData, WebSocket, WebSocketServer } from "ws";
-import { aborted, connect, listen, serve } from "./helpers.mjs";
+import { aborted, connect, listen, packageDir, run, serve } from "./helpers.mjs";
 
 const server = await serve(file);
 const ttl = "1h";
@@ -25,13 +25,17 @@ class Relay extends EventEmitter {
   /** Select the messages and requests that are never forwarded. */
   dropsOperation: (text: string) => boolean = () => false;
   dropsRequest: (path: string) => boolean = () => false;
+  /** The status with which the relay itself answers every HTTP request. */
+  status?: number;
+  /** Delays a request. */
+  admit: (path: string) => Promise<void> | undefined = () => undefined;
   /** Withholds grants until a push has been sent. */
   delaysGrants = false;
 
   static async start(t: TestContext): Promise<Relay> {
     const relay = new Relay();
     const acceptor = new WebSocketServer({ noServer: true });
-    const listener = http.createServer((request, response) => relay.#forwardRequest(request, response));
+    const listener = http.createServer((request, response) => void relay.#forwardRequest(request, response));
     listener.on("upgrade", (request, socket, head) => {
       relay.upgrades++;
       if (relay.refuse) return relay.refuse(socket.on("error", () => undefined));
@@ -42,10 +46,12 @@ class Relay extends EventEmitter {
     return relay;
   }
 
-  #forwardRequest(request: http.IncomingMessage, response: http.ServerResponse): void {
+  async #forwardRequest(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
     const { url = "", method, headers } = request;
     if (url !== "/livez") this.requests.push(url);
     if (this.dropsRequest(url)) return;
+    if (this.status) return void response.writeHead(this.status).end("<html>");
+    await this.admit(url);
     const forwarded = http.request(server.url + url, { method, headers }, (reply) => reply.pipe(response.writeHead(reply.statusCode!, reply.headers)));
     request.pipe(forwarded.on("error", () => undefined));
     response.on("close", () => forwarded.destroy()).on("finish", () => this.emit(url));
@@ -140,7 +146,62 @@ test("the option unary opens no socket", async (t) => {
   assert.equal(relay.upgrades, 0);
 });
 
+test("an operation fails at once if a proxy rejects it and no socket has worked", async (t) => {
+  const relay = Object.assign(await Relay.start(t), { refuse: refusals.refuses, status: 404 });
+  await assert.rejects(connect(t, relay.url).acquire("wrong"), /no connection is possible: .* 404 without a distlock response/);
+});
+
+test("a call that the socket cannot carry fails at once if a proxy forwards only the socket", async (t) => {
+  const relay = await Relay.start(t);
+  const client = await streaming(t, relay);
+  relay.status = 404;
+  await assert.rejects(client.get("unrouted"), /no connection is possible/);
+  const names = Array.from({ length: 64 }, (_, i) => String(i).padEnd(500, '"')); // JSON doubles their size;
+  await assert.rejects(client.acquire(names), /no connection is possible/);
+});
+
+test("close releases more locks than one operation can name, if a proxy forwards only the socket", async (t) => {
+  const relay = await Relay.start(t);
+  const client = await streaming(t, relay);
+  relay.status = 404;
+  await Promise.all(Array.from({ length: 2000 }, (_, i) => client.acquire(`many/${i}`, { ttl })));
+  await client.close();
+  assert.equal((await connect(t, server.url).list("many/").next()).value, undefined);
+});
+
 describe("after a fault", { concurrency: true }, () => {
+  for (const status of [404, 405, 200, 503]) {
+    test(`a holder and a waiter return to the socket if a proxy answers all else with ${status}`, async (t) => {
+      const relay = await Relay.start(t);
+      const [client, other] = [await streaming(t, relay), connect(t, server.url)];
+      const name = `rerouted/${status}`;
+      const lock = await client.acquire(name, { ttl });
+      const waiting = client.acquire(name, { ttl });
+      while ((await other.get(name)).waiterCount === 0) await sleep(10);
+      const outageEnd = relay.upgrades + 3;
+      relay.status = status;
+      relay.refuse = (socket) => {
+        if (relay.upgrades === outageEnd) relay.refuse = undefined;
+        socket.destroy();
+      };
+      for (const socket of relay.sockets) socket.terminate();
+      await Promise.race([once(relay, "renewal"), waiting]);
+      await lock.release();
+      assert.ok((await waiting).token > lock.token);
+    });
+  }
+
+  test("an exiting process waits for as long as a slow server releases its leases", async (t) => {
+    const relay = await Relay.start(t);
+    let queue = Promise.resolve();
+    relay.admit = (path) => (path.endsWith("abandon") ? (queue = queue.then(() => sleep(100))) : undefined);
+    const program = `
+      const client = new (require("@distlock/client").Distlock)(process.argv[1], { unary: true });
+      for (let i = 0; i < 40; i++) client.lease({ ttl: "1h" }).then((lease) => lease.acquire("slow/" + i));`;
+    await run(process.execPath, ["-e", program, relay.url], { cwd: packageDir });
+    assert.equal((await connect(t, server.url).list("slow/").next()).value, undefined);
+  });
+
   test("leases and waiters move to a socket that opens later, and to its replacement", async (t) => {
     const relay = Object.assign(await Relay.start(t), { refuse: refusals.refuses as Relay["refuse"] });
     const client = connect(t, relay.url);

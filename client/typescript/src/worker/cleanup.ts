@@ -14,6 +14,8 @@ const MAX_TIMER = 2 ** 31 - 1;
 export class Cleanup {
   readonly #servers: Servers;
   readonly #pending = new Set<Promise<unknown>>();
+  /** When a server last gave a delivery its final answer. */
+  #lastAnswer = -Infinity;
 
   constructor(servers: Servers) {
     this.#servers = servers;
@@ -46,9 +48,13 @@ export class Cleanup {
     await Promise.race([delivery, expiry]).finally(() => clearTimeout(timer));
   }
 
-  /** Waits up to `timeout` for all deliveries. */
+  /** Waits for all deliveries, but gives up once none has been answered for `timeout`. */
   async drain(timeout: number): Promise<void> {
-    await this.wait(Promise.all(this.#pending), timeout).catch(() => undefined);
+    let left = timeout;
+    while (this.#pending.size > 0 && left > 0) {
+      await this.wait(Promise.all(this.#pending), left).catch(() => undefined);
+      left = this.#lastAnswer + timeout - now();
+    }
   }
 
   #track(delivery: Promise<void>): Promise<void> {
@@ -90,8 +96,10 @@ export class Cleanup {
     for (;;) {
       try {
         await this.#servers.call(path, () => fields, { deadline: now() + ATTEMPT_TIMEOUT, cluster, lane: "cleanup", backoff });
+        this.#lastAnswer = now();
         return;
       } catch (error) {
+        if (isDefinite(error)) this.#lastAnswer = now();
         if (isDefinite(error) || !needed()) throw error;
       }
       await sleep(Math.max(backoff.nextPause(), 250));

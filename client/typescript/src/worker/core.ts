@@ -12,13 +12,12 @@ import { LeaseState } from "./lease.js";
 import { PushRouter } from "./pushes.js";
 import { Renewer } from "./renewer.js";
 import { Servers } from "./servers.js";
+import { MAX_STREAMED_IDS } from "./stream.js";
 import { Waiters } from "./waiters.js";
 import { observe, watch } from "./watch.js";
 
-/** How long close waits for running work and for a server. */
+/** How long close waits for running work and for a server's next response. */
 const CLOSE_TIMEOUT = 2000;
-/** The server's limit on request IDs per abandon. */
-const MAX_ABANDON = 4096;
 
 type Args<K extends keyof Operations> = Parameters<Operations[K]>[0];
 type Result<K extends keyof Operations> = Promise<ReturnType<Operations[K]>>;
@@ -134,7 +133,7 @@ export class Core {
       if (lease.requestId) requestIds.push(lease.requestId);
       else lease.release().catch(() => undefined);
     }
-    while (requestIds.length > 0) void cleanup.abandon({ requestIds: requestIds.splice(0, MAX_ABANDON) }, () => true);
+    while (requestIds.length > 0) void cleanup.abandon({ requestIds: requestIds.splice(0, MAX_STREAMED_IDS) }, () => true);
     await nextTurn(); // the aborted acquisitions abandon their requests
     await Promise.all([cleanup.drain(CLOSE_TIMEOUT), linger && sleep(CLOSE_TIMEOUT)]);
   };

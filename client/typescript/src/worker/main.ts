@@ -10,10 +10,11 @@ import { Queue } from "./queue.js";
 
 /** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals. */
 const REQUESTS_PER_TURN = 32;
+const HEARTBEAT_INTERVAL = 500;
 /** The caller never sees this error, because it throws its own signal's reason. */
 const CANCELED = new Error("the call was canceled");
 
-const { config, port, clock, done } = workerData as WorkerData;
+const { config, port, clock, done, heartbeat } = workerData as WorkerData;
 joinClock(clock);
 Error.stackTraceLimit = 0; // the caller receives errors without their stacks, which are slow to capture
 
@@ -65,11 +66,13 @@ async function run({ id, operation, args }: Extract<Request, { args: unknown }>)
   if (operation === "close") for (const call of running.values()) call.abort(closed());
   const call = new Cancellation();
   running.set(id, call);
+  const beating = operation === "close" ? setInterval(() => Atomics.add(heartbeat, 0, 1), HEARTBEAT_INTERVAL) : undefined;
   try {
     post({ type: "reply", id, value: await core[operation](args as never, call) });
   } catch (error) {
     post({ type: "reply", id, error: toPlain(error) });
   }
+  clearInterval(beating);
   running.delete(id);
   if (operation === "close" && (args as Parameters<Operations["close"]>[0]).keep.length === 0) {
     Atomics.store(done, 0, 1);

@@ -5,10 +5,10 @@ import { jitter } from "./backoff.js";
 import type { Endpoint } from "./endpoint.js";
 import { noResponse, Transient } from "./failure.js";
 import { ATTEMPT_TIMEOUT, type Cluster, type Reply, type Servers } from "./servers.js";
+import { MAX_STREAMED_IDS } from "./stream.js";
 
-/** The server's limit on IDs per call, and how many fit into one operation of the stream. */
+/** The server's limit on IDs per call. */
 const MAX_BATCH = 10_000;
-const MAX_STREAMED_BATCH = 1500;
 /** For how long without a leader renewals are retried quickly, and how quickly. */
 const ELECTION_TIME = 150;
 const ELECTION_PAUSE = 40;
@@ -140,7 +140,7 @@ export class Renewer {
     // The stream may be stuck behind other operations, so an overdue renewal takes another route.
     const unary = now() - oldest > servers.silencePolicy.timeout / 2;
     if (now() - oldest > this.#allowedDelay()) servers.failed(current, noResponse(oldest));
-    const size = !unary && servers.isStreaming ? MAX_STREAMED_BATCH : MAX_BATCH;
+    const size = !unary && servers.isStreaming ? MAX_STREAMED_IDS : MAX_BATCH;
     while (due.length > 0) void this.#send(due.splice(0, size), unary);
   }
 

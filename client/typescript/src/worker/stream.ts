@@ -9,6 +9,8 @@ import type { Incoming, Outgoing } from "./request.js";
 /** The size limits in UTF-16 code units, each of which takes up to three bytes. An oversized message would end the stream. */
 const MAX_OPERATION = 40_000;
 const MAX_MESSAGE = 80_000;
+/** How many lease or request IDs fit into one operation. */
+export const MAX_STREAMED_IDS = 1500;
 /** The longest delay that a timer supports. */
 const MAX_TIMER = 2 ** 31 - 1;
 
