@@ -28,6 +28,7 @@ import type {
 import { Tenure } from "./tenure.js";
 import { Thread } from "./thread.js";
 import * as validate from "./validate.js";
+import { warningPrinter } from "./warnings.js";
 
 const CLIENT_OPTIONS = ["owner", "timeout", "tls", "tokenFile", "unary", "onWarning"] as const;
 
@@ -46,7 +47,7 @@ export class Distlock implements AsyncDisposable {
   constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
     const urls = validate.endpoints(endpoints === undefined ? DEFAULT_URL : endpoints);
     validate.options(options, CLIENT_OPTIONS);
-    const { owner = `${hostname()}:${process.pid}`, timeout = "10s", tls, tokenFile, unary = false, onWarning = emitWarning } = options;
+    const { owner = `${hostname()}:${process.pid}`, timeout = "10s", tls, tokenFile, unary = false, onWarning = warningPrinter() } = options;
     if (tls !== undefined) validate.options(tls, ["ca", "cert", "key"], "tls");
     validate.callback("onWarning", onWarning);
     this.#owner = validate.text("owner", owner, 256);
@@ -189,7 +190,7 @@ export class Distlock implements AsyncDisposable {
   }
 
   /**
-   * Releases all locks and leases and cancels all calls. It waits up to two seconds for a server, and for the
+   * Releases all locks and leases and cancels all calls. It waits up to two seconds for each response, and for the
    * functions of `using` and `elect`, whose signals it aborts. The lock of one that takes longer is renewed until it ends.
    */
   async close(): Promise<void> {
@@ -239,10 +240,6 @@ export class Distlock implements AsyncDisposable {
 /** Runs a callback in its own microtask, so that an exception cannot disrupt the client. Fake timers replace queueMicrotask. */
 function deferred(callback: (warning: Warning) => void): (warning: Warning) => void {
   return (warning) => void Promise.resolve(warning).then(callback);
-}
-
-function emitWarning(warning: Warning): void {
-  process.emitWarning(warning.message, "DistlockWarning");
 }
 
 /** Returns an absolute path, so that reloading survives a change of directory. */

@@ -15,7 +15,7 @@ const STANDBY_PAUSE = 15_000;
 /** The servers are busy if a renewal takes this much more than twice the fastest. */
 const BUSY_MARGIN = 50;
 
-/** What the client knows about an endpoint, from best to worst. */
+/** An endpoint's connection state, from best to worst. */
 export const STATES = ["connected", "unknown", "down", "silent"] as const;
 export type State = (typeof STATES)[number];
 
