@@ -102,9 +102,12 @@ final class Call implements AutoCloseable {
                     boolean mayHaveQueued = waits && e.mayHaveTakenEffect(true) && !session.servers.isSuspect(attempt);
                     warnIfUnreachable(mayHaveQueued ? session.now() : attempt.sent);
                 }
-            } catch (Failures.Refusal e) {
+            } catch (DistlockException e) {
+                if (e.refusal == null) {
+                    throw e;
+                }
                 // An overloaded server rejects a retry without checking whether it has the request already.
-                boolean overloaded = deliveredBefore && e.reason().equals("RESOURCE_EXHAUSTED") && e.field.isEmpty();
+                boolean overloaded = deliveredBefore && e.reason().equals("RESOURCE_EXHAUSTED") && e.refusal.field().isEmpty();
                 if (!overloaded) {
                     delivered = deliveredBefore || e.reason().equals("INTERNAL");
                     throw e;

@@ -4,16 +4,25 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
+import org.jspecify.annotations.Nullable;
 
 /** A failed distlock operation. */
 public class DistlockException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
+    /** Not a subclass, because stack traces would show its name. */
+    final @Nullable Refusal refusal;
+
     private final String reason;
 
     DistlockException(String reason, String message) {
+        this(reason, message, null);
+    }
+
+    DistlockException(String reason, String message, @Nullable Refusal refusal) {
         super(message);
         this.reason = reason;
+        this.refusal = refusal;
     }
 
     /**

@@ -47,7 +47,7 @@ final class Failures {
         return switch (reason) {
             case "LOCK_HELD", "WAIT_TIMEOUT" -> new NotAcquiredException(reason, message);
             case "NOT_HELD", "LEASE_ENDED", "LEASE_NOT_FOUND" -> LockLostException.reported("lease", failure.object("problem"));
-            default -> new Refusal(reason, message, failure.object("problem"));
+            default -> refusal(reason, message, failure.object("problem"));
         };
     }
 
@@ -120,6 +120,10 @@ final class Failures {
         return Stream.iterate(error, Objects::nonNull, Throwable::getCause);
     }
 
+    private static DistlockException refusal(String reason, String message, Json problem) {
+        return new DistlockException(reason, message, new Refusal(problem.number("revision"), problem.text("field")));
+    }
+
     private static AttemptFailure foreign(int status, String body) {
         if (status == 200 || status >= 500 || PROXY_STATUSES.contains(status)) {
             return new AttemptFailure(AttemptFailure.Kind.UNKNOWN, "HTTP status " + status + " without a distlock response");
@@ -132,21 +136,5 @@ final class Failures {
 
     private static AttemptFailure permanent(String message) {
         return new AttemptFailure(AttemptFailure.Kind.PERMANENT, message);
-    }
-
-    /** A final error without an exception class of its own, and the details that the client acts on. */
-    static final class Refusal extends DistlockException {
-        private static final long serialVersionUID = 1;
-
-        /** With REVISION_DISAGREES, the current revision. */
-        final long revision;
-        /** The request field at fault, or an empty string. */
-        final String field;
-
-        Refusal(String reason, String message, Json problem) {
-            super(reason, message);
-            this.revision = problem.number("revision");
-            this.field = problem.text("field");
-        }
     }
 }

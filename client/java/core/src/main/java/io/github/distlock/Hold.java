@@ -219,11 +219,11 @@ public final class Hold implements AutoCloseable {
                 state.end(e.about(state.subject));
             }
             throw e.about(state.subject);
-        } catch (Failures.Refusal e) {
-            if (!e.reason().equals("REVISION_DISAGREES") || e.revision == metadataRevision) {
+        } catch (DistlockException e) {
+            if (e.refusal == null || !e.reason().equals("REVISION_DISAGREES") || e.refusal.revision() == metadataRevision) {
                 throw e;
             }
-            metadataRevision = e.revision;
+            metadataRevision = e.refusal.revision();
             return false;
         }
     }

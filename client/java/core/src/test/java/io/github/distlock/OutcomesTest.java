@@ -2,7 +2,7 @@ package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertThrowsExactly;
 
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -38,7 +38,7 @@ class OutcomesTest {
                 var endpoint = new Endpoint(fake.url(), new Credentials(null, null, null, null));
                 var session = new Session(List.of(endpoint), false, "", Servers.ATTEMPT_TIMEOUT, LeaseClock.system(), warning -> { });
                 try (var call = new Call(session, LeaseClock.NEVER)) {
-                    assertThrows(Failures.Refusal.class,
+                    assertThrowsExactly(DistlockException.class,
                             () -> call.retry(() -> session.servers.send("locks/acquire", Map.of(), null, Servers.ATTEMPT_TIMEOUT), waits));
                     assertEquals(waits, call.takeDelivered());
                 }
