@@ -26,6 +26,8 @@ final class Attempt {
     final CompletableFuture<Json> response = new CompletableFuture<>();
     /** Whether it was sent as an HTTP request of its own. */
     volatile boolean unary;
+    /** Whether an open stream would have carried that request. The monitor of Servers guards it. */
+    boolean bypassesStream;
     /** Withdraws the request from the stream or connection that carries it. The monitor of Servers guards it. */
     @Nullable Runnable withdraw;
 

@@ -10,6 +10,8 @@ final class AttemptFailure extends DistlockException {
     static final String REPLACED = "REPLACED";
     /** The reason when a server or proxy does not offer the stream. */
     static final String NO_STREAM = "NO_STREAM";
+    /** The reason when a proxy or an unrelated server has rejected a request, probably for its path or host. */
+    static final String MISROUTED = "MISROUTED";
 
     /** What is known about the attempt. */
     enum Kind {
@@ -45,6 +47,10 @@ final class AttemptFailure extends DistlockException {
     /** Reports whether a connection was refused or broke, as opposed to an error response. */
     boolean isConnectionFailure() {
         return getCause() instanceof IOException;
+    }
+
+    boolean isMisrouted() {
+        return reason().equals(MISROUTED);
     }
 
     /** Reports whether other requests to the endpoint would fail too. */

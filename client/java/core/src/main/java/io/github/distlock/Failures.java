@@ -22,6 +22,8 @@ final class Failures {
             Set.of("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "LEVEL_TOO_LOW", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER");
     private static final Set<String> INTERRUPTED = Set.of("SUPERSEDED", "CANCELED");
     private static final Set<Integer> PROXY_STATUSES = Set.of(408, 429, 499);
+    /** A proxy's objections to the credentials or the size of a request, which no retry overcomes. */
+    private static final Set<Integer> REQUEST_STATUSES = Set.of(401, 407, 413, 414, 431);
 
     private Failures() {}
 
@@ -131,7 +133,11 @@ final class Failures {
         if (body.contains("HTTP request to an HTTPS server")) {
             return permanent("the server requires TLS; use https://");
         }
-        return permanent("HTTP status " + status + " without a distlock response; check the URL and any proxy");
+        String message = "HTTP status " + status + " without a distlock response; check the URL and any proxy";
+        if (REQUEST_STATUSES.contains(status)) {
+            return permanent(message);
+        }
+        return new AttemptFailure(AttemptFailure.Kind.PERMANENT, AttemptFailure.MISROUTED, message, "");
     }
 
     private static AttemptFailure permanent(String message) {

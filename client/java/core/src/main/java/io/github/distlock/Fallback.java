@@ -62,6 +62,12 @@ final class Fallback {
         }
     }
 
+    /** Records that a proxy passes no requests on, so that a stream may be the only way, even if it was refused. */
+    void requestMisrouted(long now) {
+        refused = false;
+        requestFailed(now);
+    }
+
     void streamOpened() {
         active = false;
         refused = false;

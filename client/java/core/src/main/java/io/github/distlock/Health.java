@@ -110,10 +110,12 @@ final class Health {
 
     private void runCheck(long began) {
         boolean answered = true; // any response counts, because a proxy or an older server may reject the request
+        boolean misrouted = false;
         try {
             route.endpoint.exchange("cluster/who-am-i", Map.of(), "");
         } catch (DistlockException e) {
             answered = e.getCause() == null;
+            misrouted = e instanceof AttemptFailure failure && failure.isMisrouted();
         } catch (InterruptedException e) {
             return;
         }
@@ -126,7 +128,9 @@ final class Health {
             if (answered) {
                 responded();
                 liveness.measured(now - began);
-                route.bypassStream();
+                if (!misrouted) { // otherwise the proxy may pass on only the stream
+                    route.bypassStream();
+                }
             } else {
                 route.endpoint.dialLimit.failed(began, now);
                 silent = now - began >= servers.silenceTimeout(); // a quick failure delays no call

@@ -38,6 +38,10 @@ final class Route {
     /** When the stream answered its probe, or NEVER. */
     private long openedAt = LeaseClock.NEVER;
     private @Nullable Attempt probe;
+    /** Whether distlock has ever sent a message on a stream. */
+    private boolean streamHasWorked;
+    /** Whether a request has ever succeeded. */
+    private volatile boolean requestHasWorked;
 
     /** The attempts of one kind that are not on a stream. */
     private static final class Lane {
@@ -131,6 +135,7 @@ final class Route {
         } else if (stream != null && isStreaming()) {
             stream.send(attempt);
         } else {
+            attempt.bypassesStream = true;
             sendRequest(attempt);
         }
     }
@@ -157,6 +162,7 @@ final class Route {
     private void exchange(Attempt attempt) {
         try {
             Endpoint.Response response = endpoint.exchange(attempt.path, attempt.fields, attempt.cluster.id);
+            requestHasWorked = true;
             health.responded();
             servers.observe(attempt.cluster, response.clusterId());
             servers.succeed(attempt, response.body());
@@ -165,12 +171,28 @@ final class Route {
             if (!networkError) {
                 health.responded();
             }
-            if (e instanceof AttemptFailure failure && failure.showsOutage()) {
+            DistlockException error = e instanceof AttemptFailure failure && failure.isMisrouted() ? misrouted(attempt, failure) : e;
+            if (error instanceof AttemptFailure failure && failure.showsOutage()) {
                 failQueued(attempt, failure);
             }
-            servers.fail(attempt, e);
+            servers.fail(attempt, error);
         } catch (Throwable t) { // even an Error must reach the caller, who would otherwise wait in vain
             attempt.response.completeExceptionally(t);
+        }
+    }
+
+    /**
+     * Turns a proxy's rejection into an outage if the attempt could have worked earlier. The proxy may pass on only the stream, or may
+     * have removed its route while the servers restart.
+     */
+    private AttemptFailure misrouted(Attempt attempt, AttemptFailure failure) {
+        synchronized (servers) {
+            boolean streamMayReturn = streamHasWorked && attempt.bypassesStream;
+            if (!requestHasWorked && !streamMayReturn) {
+                return failure;
+            }
+            fallback.requestMisrouted(servers.now());
+            return new AttemptFailure(AttemptFailure.Kind.UNSENT, failure.getMessage());
         }
     }
 
@@ -288,6 +310,7 @@ final class Route {
     /** Handles a message, before its answers. */
     void received(MultiplexStream from, Json message) {
         synchronized (servers) {
+            streamHasWorked = true;
             if (from.equals(stream)) {
                 health.streamResponded();
             }

@@ -127,9 +127,10 @@ final class Session implements Servers.Listener {
         }
     }
 
-    /** The monitor delays this until the last hold has started its release. */
+    /** Keeps the streams for the last releases, because a proxy may pass on nothing else. The monitor delays this until they have started. */
+    @SuppressWarnings("FutureReturnValueIgnored")
     private synchronized void closeStreams() {
-        servers.closeStreams();
+        cleanup.allDelivered().whenComplete((result, failure) -> Threads.execute(servers::closeStreams));
     }
 
     /** Gives aborted acquisitions and stopping work a moment to free their locks, because the JVM may exit next. */

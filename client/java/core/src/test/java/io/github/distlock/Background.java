@@ -27,6 +27,10 @@ final class Background<T> {
         return assertThrows(ExecutionException.class, task::get).getCause();
     }
 
+    boolean isDone() {
+        return task.isDone();
+    }
+
     void awaitParked() throws InterruptedException {
         while (thread.getState() != Thread.State.WAITING && thread.getState() != Thread.State.TIMED_WAITING) {
             Thread.sleep(1);

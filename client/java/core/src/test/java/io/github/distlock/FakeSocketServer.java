@@ -28,10 +28,14 @@ final class FakeSocketServer implements AutoCloseable {
     }
 
     final BlockingQueue<Operation> operations = new LinkedBlockingQueue<>();
-    /** The request lines of ordinary requests, except health checks. */
+    /** The request lines of ordinary requests, except the health checks that it answers. */
     final BlockingQueue<String> requests = new LinkedBlockingQueue<>();
     /** While this is set, it fails every new stream as a member without a leader does. */
     volatile boolean leaderless;
+    /** Unless this is 0, it rejects all requests with this status, as a proxy does that passes on only the stream. */
+    volatile int proxyStatus;
+    /** While this is set, new handshakes get no response, and are listed among the requests. */
+    volatile boolean stallsHandshakes;
 
     private final ServerSocket listener = new ServerSocket(0, 100, InetAddress.getByName("127.0.0.1"));
     private final List<Socket> sockets = new CopyOnWriteArrayList<>();
@@ -94,11 +98,19 @@ final class FakeSocketServer implements AutoCloseable {
 
         private Void serve() throws Exception {
             String request = readHead();
-            while (request.contains("who-am-i")) {
+            while (request.contains("who-am-i") && proxyStatus == 0) {
                 out.writeBytes("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}");
                 request = readHead();
             }
-            if (!request.contains("/v1/stream")) {
+            boolean isHandshake = request.contains("/v1/stream");
+            if (!isHandshake && proxyStatus != 0) {
+                in.skipNBytes(Long.parseLong(headers.getOrDefault("content-length", "0")));
+                out.writeBytes("HTTP/1.1 " + proxyStatus + " No\r\nContent-Length: 0\r\n\r\n");
+                requests.add(request);
+                headers.clear();
+                return serve();
+            }
+            if (!isHandshake || stallsHandshakes) {
                 requests.add(request);
                 return null;
             }

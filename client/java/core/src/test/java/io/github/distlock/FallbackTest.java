@@ -35,6 +35,15 @@ class FallbackTest {
     }
 
     @Test
+    void misroutedRequestShortensThePauseAfterARefusal() {
+        for (int i = 0; i < 5; i++) {
+            fallback.streamFailed(0, true);
+        }
+        fallback.requestMisrouted(0);
+        assertTrue(fallback.allowsDial(SECOND / 2, JUST_HEARD));
+    }
+
+    @Test
     void rationingEndsIfOnlyStreamsFail() {
         fallback.streamFailed(0, false);
         fallback.streamFailed(SECOND, false);

@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
@@ -33,6 +34,27 @@ class ServersTest {
                 var client = Distlock.builder(hangsUp.url(), follower.url(), unrelated.url(), SERVER.url()).build()) {
             assertTrue(client.acquire("skips", OPTIONS).isHeld());
             assertEquals(1, Collections.frequency(unrelated.paths, "/v1/locks/acquire"));
+        }
+    }
+
+    @Test
+    void proxyRejectionIsFinalOnlyUntilTheEndpointHasWorked() throws Exception {
+        var status = new AtomicInteger(404);
+        try (var proxy = new FakeServer(exchange -> FakeServer.respond(exchange, status.get(), "{}"));
+                var client = Distlock.builder(proxy.url()).timeout(Duration.ofHours(1)).build()) {
+            assertThrows(UnavailableException.class, () -> client.holders("wrong"));
+            status.set(200);
+            client.holders("works");
+            status.set(404);
+            proxy.paths.clear();
+            var retried = new Background<>(() -> client.holders("retried"));
+            while (Collections.frequency(proxy.paths, "/v1/locks/get") < 2) {
+                Thread.sleep(5);
+            }
+            status.set(200);
+            assertEquals(List.of(), retried.result());
+            status.set(413);
+            assertThrows(UnavailableException.class, () -> client.holders("too large"));
         }
     }
 

@@ -4,8 +4,10 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.github.distlock.FakeSocketServer.Connection;
 import io.github.distlock.FakeSocketServer.Operation;
 import java.io.IOException;
 import java.nio.file.Files;
@@ -17,6 +19,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -25,7 +28,13 @@ import org.junit.jupiter.api.io.TempDir;
 /** Tests the stream against scripted messages. The tests advance the lease clock, so no regular renewal is ever due. */
 class StreamTest {
     private static final Duration HOUR = Duration.ofHours(1);
+    /** Added every 5 ms, this makes no regular renewal due before a test times out. */
+    private static final Duration SLOW_STEP = Duration.ofMillis(1);
     private static final String GRANT = "{'hold': {'token': 7, 'leaseId': 3, 'locks': [{'name': 'a'}]}}";
+    private static final String RECALL = "{'recalls': [{'leaseId': 3, 'token': 7}]}";
+
+    /** A hold, and the connection that has granted it. */
+    private record Held(Hold hold, Connection connection) {}
 
     private final FakeSocketServer server = new FakeSocketServer();
     private final AtomicLong time = new AtomicLong();
@@ -46,24 +55,18 @@ class StreamTest {
     @Test
     void pushedLossEndsTheHold() throws Exception {
         for (int token : List.of(7, 0)) {
-            var waiter = acquire(connect(builder()));
-            Operation request = server.next("acquire");
-            request.answer(GRANT);
-            Hold hold = waiter.result();
-            request.connection().send("{'losses': [{'leaseId': 3, 'token': " + token + ", 'cause': 'revoked', 'by': 'ann'}]}");
-            assertEquals("ann", hold.lost().get().by());
+            Held held = hold(connect(builder()));
+            held.connection.send("{'losses': [{'leaseId': 3, 'token': " + token + ", 'cause': 'revoked', 'by': 'ann'}]}");
+            assertEquals("ann", held.hold.lost().get().by());
         }
     }
 
     @Test
     void pushedRecallIsFetchedByARenewal() throws Exception {
-        var waiter = acquire(connect(builder()));
-        Operation request = server.next("acquire");
-        request.answer(GRANT);
-        Hold hold = waiter.result();
-        request.connection().send("{'recalls': [{'leaseId': 3, 'token': 7}]}");
+        Held held = hold(connect(builder()));
+        held.connection.send(RECALL);
         server.next("keepAlive").answer("{'results': [{'leaseId': 3, 'ttl': '1h', 'recalls': [{'token': 7, 'remaining': '1h', 'by': 'ann'}]}]}");
-        assertEquals("ann", hold.recalled().get().by());
+        assertEquals("ann", held.hold.recalled().get().by());
     }
 
     @Test
@@ -86,12 +89,7 @@ class StreamTest {
         waiter.result();
         pass(Duration.ofSeconds(2));
         request.connection().socket.close();
-        Operation renewal = null;
-        while (renewal == null) {
-            pass(Duration.ofMillis(1)); // too slowly for a regular renewal
-            Thread.sleep(5);
-            renewal = server.operations.poll();
-        }
+        Operation renewal = eventually("keepAlive");
         assertEquals(List.of(3), renewal.body().integers("leaseIds"));
         assertEquals("c1", renewal.connection().headers.get("distlock-cluster"));
     }
@@ -165,15 +163,12 @@ class StreamTest {
 
     @Test
     void silentStreamIsReplacedAndItsRenewalRepeated() throws Exception {
-        var waiter = acquire(connect(builder()));
-        Operation request = server.next("acquire");
-        request.answer(GRANT);
-        waiter.result();
+        Connection silent = hold(connect(builder())).connection;
         step.set(Duration.ofMillis(1).toNanos()); // a renewal is delayed slightly while another is pending
-        request.connection().silent = true;
-        request.connection().send("{'recalls': [{'leaseId': 3, 'token': 7}]}");
-        assertSame(request.connection(), server.next("keepAlive").connection());
-        assertNotSame(request.connection(), server.next("keepAlive").connection());
+        silent.silent = true;
+        silent.send(RECALL);
+        assertSame(silent, server.next("keepAlive").connection());
+        assertNotSame(silent, server.next("keepAlive").connection());
     }
 
     @Test
@@ -199,9 +194,7 @@ class StreamTest {
     @Test
     void closeReleasesOnTheStreamAndThenClosesIt() throws Exception {
         Distlock client = connect(builder());
-        var waiter = acquire(client);
-        server.next("acquire").answer(GRANT);
-        Hold hold = waiter.result();
+        Hold hold = hold(client).hold;
         new Thread(client::close).start();
         Operation release = server.next("release");
         assertFalse(hold.isHeld());
@@ -209,6 +202,83 @@ class StreamTest {
         while (!release.connection().socket.isClosed()) {
             Thread.sleep(5);
         }
+    }
+
+    @Test
+    void holderAndWaiterOutlastAnElectionBehindAProxyForOnlyTheStream() throws Exception {
+        server.proxyStatus = 404;
+        Distlock client = connect(builder());
+        Held held = hold(client);
+        acquire(client);
+        server.next("acquire");
+        loseLeader(held.connection, "POST /v1/locks/acquire");
+        eventually("acquire").connection().send("{'losses': [{'leaseId': 3, 'cause': 'revoked'}]}");
+        assertEquals("revoked", held.hold.lost().get().lossCause());
+    }
+
+    @Test
+    void closeReopensTheStreamForItsReleases() throws Exception {
+        server.proxyStatus = 405;
+        Distlock client = connect(builder());
+        Connection first = hold(client).connection;
+        new Thread(client::close).start();
+        server.next("release");
+        loseLeader(first, "POST /v1/locks/release");
+        assertEquals(7, eventually("release").body().number("token"));
+    }
+
+    @Test
+    void callThatNoStreamCarriesFailsAtOnceBehindSuchAProxy() throws Exception {
+        server.proxyStatus = 404;
+        Distlock client = connect(builder());
+        hold(client);
+        String message = assertThrows(UnavailableException.class, () -> client.holders("a")).getMessage();
+        assertEquals("no connection is possible: " + server.url() + ": HTTP status 404 without a distlock response; check the URL and any proxy", message);
+    }
+
+    @Test
+    void rejectedHealthCheckDoesNotBypassASlowHandshake() throws Exception {
+        server.proxyStatus = 404;
+        server.stallsHandshakes = true;
+        var waiter = acquire(connect(builder()));
+        awaitRequest("GET /v1/cluster/who-am-i");
+        awaitRequest("GET /v1/cluster/who-am-i");
+        assertFalse(waiter.isDone());
+    }
+
+    /** Closes the stream, and fails new ones until the client has retried this request. */
+    private void loseLeader(Connection stream, String request) throws Exception {
+        server.leaderless = true;
+        stream.socket.close();
+        awaitRequest(request);
+        awaitRequest(request);
+        server.leaderless = false;
+    }
+
+    private void awaitRequest(String start) throws InterruptedException {
+        String request = "";
+        while (request == null || !request.startsWith(start)) {
+            pass(SLOW_STEP);
+            request = server.requests.poll(5, TimeUnit.MILLISECONDS);
+        }
+    }
+
+    /** Advances the clock until an operation with this field arrives. */
+    private Operation eventually(String field) throws InterruptedException {
+        while (true) {
+            pass(SLOW_STEP);
+            Operation operation = server.operations.poll(5, TimeUnit.MILLISECONDS);
+            if (operation != null && operation.field().equals(field)) {
+                return operation;
+            }
+        }
+    }
+
+    private Held hold(Distlock client) throws Exception {
+        var waiter = acquire(client);
+        Operation request = server.next("acquire");
+        request.answer(GRANT);
+        return new Held(waiter.result(), request.connection());
     }
 
     private void pass(Duration duration) {
