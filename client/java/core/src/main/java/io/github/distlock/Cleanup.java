@@ -10,14 +10,16 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BooleanSupplier;
 import org.jspecify.annotations.Nullable;
 
 /** Delivers releases, abandons and revocations in the background, whether or not their callers still wait. */
 final class Cleanup {
-    /** How long a close method waits for a server. */
+    /** How long a close method waits for a server's next response. */
     static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(2);
 
+    private static final Duration PROGRESS_CHECK = Duration.ofMillis(100);
     /** How long a handover waits for a disconnected waiter. */
     private static final long HANDOVER_GRACE = TimeUnit.SECONDS.toNanos(2);
 
@@ -117,9 +119,35 @@ final class Cleanup {
         }
     }
 
-    /** Returns a future that completes once the current deliveries have ended. */
-    CompletableFuture<?> allDelivered() {
-        return CompletableFuture.allOf(pending.toArray(new CompletableFuture<?>[0]));
+    /** Like await, for any number of deliveries. It gives up only when the server has answered none of them for CLOSE_TIMEOUT. */
+    @SuppressWarnings("FutureReturnValueIgnored")
+    @Nullable DistlockException awaitAll(List<CompletableFuture<?>> deliveries) {
+        var lastProgress = new AtomicLong(clock.now());
+        for (CompletableFuture<?> delivery : deliveries) {
+            delivery.whenComplete((result, failure) -> {
+                if (failure == null || isAnswer(DistlockException.unwrap(failure))) {
+                    lastProgress.set(clock.now());
+                }
+            });
+        }
+        CompletableFuture<?> all = allOf(deliveries);
+        while (!all.isDone() && clock.now() - lastProgress.get() < CLOSE_TIMEOUT.toNanos()) {
+            await(all, PROGRESS_CHECK);
+        }
+        return await(all, Duration.ZERO);
+    }
+
+    /** Returns the deliveries that have not ended. */
+    List<CompletableFuture<?>> pending() {
+        return List.copyOf(pending);
+    }
+
+    static CompletableFuture<?> allOf(List<CompletableFuture<?>> deliveries) {
+        return CompletableFuture.allOf(deliveries.toArray(new CompletableFuture<?>[0]));
+    }
+
+    private static boolean isAnswer(DistlockException failure) {
+        return failure.isDefinite() || failure instanceof LockLostException;
     }
 
     @SuppressWarnings({"FutureReturnValueIgnored", "CollectionUndefinedEquality"})
@@ -174,8 +202,7 @@ final class Cleanup {
                 graceEnd = Math.min(graceEnd, clock.now() + HANDOVER_GRACE);
                 return clock.now() < graceEnd;
             }
-            boolean answered = failure.isDefinite() || failure instanceof LockLostException;
-            return !answered && needed.getAsBoolean();
+            return !isAnswer(failure) && needed.getAsBoolean();
         }
     }
 }

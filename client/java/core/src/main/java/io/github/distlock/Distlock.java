@@ -113,8 +113,9 @@ public final class Distlock implements Locker, AutoCloseable {
 
     /**
      * Cancels all acquisitions, rejects new ones and stops the leaders, but frees no lock under running work: open holds and leases are
-     * renewed until they are released or the JVM exits. It waits up to two seconds for that, and up to two more for a server. Use it
-     * instead of {@link #close} if other threads may still work, for example as a bean's destroy method.
+     * renewed until they are released or the JVM exits. It waits up to two seconds for that, and then for the pending releases,
+     * until the server has answered none for two seconds. Use it instead of {@link #close} if other threads may still work, for example
+     * as a bean's destroy method.
      */
     public void shutdown() {
         session.shutdown();

@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import java.time.Duration;
 import java.util.Collection;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
@@ -61,16 +62,16 @@ public final class Lease implements Locker, AutoCloseable {
      */
     @Override
     public void close() {
-        CompletableFuture<?> delivery;
+        List<CompletableFuture<?>> deliveries;
         synchronized (session) {
             if (closed) {
                 return;
             }
             closed = true;
             state.check();
-            delivery = state.close(released(state));
+            deliveries = state.close(released(state));
         }
-        DistlockException failure = session.cleanup.await(delivery, Cleanup.CLOSE_TIMEOUT);
+        DistlockException failure = session.cleanup.awaitAll(deliveries);
         if (failure != null) {
             Log.warn("the release of " + state.subject() + " was not acknowledged: " + failure.getMessage(), null);
         }

@@ -150,11 +150,11 @@ final class LeaseState implements Renewer.Listener {
     }
 
     /** Cancels the acquisitions, and releases the holds without lock-delays. If some outlive that, the lease continues until they end. */
-    CompletableFuture<?> close(DistlockException why) {
+    List<CompletableFuture<?>> close(DistlockException why) {
         boolean continues = holds.stream().anyMatch(HoldState::outlivesClose);
         if (!continues && !implicit) {
             end(why);
-            return session.cleanup.deliver("locks/abandon", Map.of("leaseId", id, "endLease", true), cluster, this::mayExist);
+            return List.of(session.cleanup.deliver("locks/abandon", Map.of("leaseId", id, "endLease", true), cluster, this::mayExist));
         }
         List<HoldState> toRelease = holds.stream().filter(hold -> hold.inUse() && !hold.outlivesClose()).toList();
         if (continues) {
@@ -164,7 +164,7 @@ final class LeaseState implements Renewer.Listener {
         } else {
             end(why);
         }
-        return CompletableFuture.allOf(toRelease.stream().map(hold -> hold.sendRelease(0)).toArray(CompletableFuture<?>[]::new));
+        return toRelease.stream().<CompletableFuture<?>>map(hold -> hold.sendRelease(0)).toList();
     }
 
     /** Reports whether the server may still have the lease. It does not require the monitor. */

@@ -93,7 +93,6 @@ final class Session implements Servers.Listener {
     }
 
     /** Like shutdown, but frees the locks that do not outlive it. Their holders see a loss, because their work is no longer protected. */
-    @SuppressWarnings("FutureReturnValueIgnored")
     void close() {
         synchronized (this) {
             if (leasesClosed) {
@@ -130,17 +129,17 @@ final class Session implements Servers.Listener {
     /** Keeps the streams for the last releases, because a proxy may pass on nothing else. The monitor delays this until they have started. */
     @SuppressWarnings("FutureReturnValueIgnored")
     private synchronized void closeStreams() {
-        cleanup.allDelivered().whenComplete((result, failure) -> Threads.execute(servers::closeStreams));
+        Cleanup.allOf(cleanup.pending()).whenComplete((result, failure) -> Threads.execute(servers::closeStreams));
     }
 
     /** Gives aborted acquisitions and stopping work a moment to free their locks, because the JVM may exit next. */
     private void awaitReleases() {
         cleanup.await(idle, Cleanup.CLOSE_TIMEOUT);
-        CompletableFuture<?> delivered;
+        List<CompletableFuture<?>> deliveries;
         synchronized (this) { // a hold ends and starts its release under the monitor
-            delivered = cleanup.allDelivered();
+            deliveries = cleanup.pending();
         }
-        cleanup.await(delivered, Cleanup.CLOSE_TIMEOUT);
+        cleanup.awaitAll(deliveries);
     }
 
     /** Ends the old cluster's leases, because their IDs belong to other clients in the new one. */

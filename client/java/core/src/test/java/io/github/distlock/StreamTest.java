@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -19,6 +20,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AfterEach;
@@ -205,6 +207,21 @@ class StreamTest {
     }
 
     @Test
+    void closeWaitsWhileTheServerMakesProgress() throws Exception {
+        Cleanup cleanup = session().cleanup;
+        var first = new CompletableFuture<Boolean>();
+        var closing = new Background<>(() -> cleanup.awaitAll(List.of(first, new CompletableFuture<>())));
+        closing.awaitParked();
+        pass(Duration.ofMillis(1500));
+        first.complete(true);
+        pass(Duration.ofMillis(1500));
+        Thread.sleep(250);
+        assertFalse(closing.isDone());
+        pass(Duration.ofSeconds(1));
+        assertInstanceOf(UnavailableException.class, closing.result());
+    }
+
+    @Test
     void holderAndWaiterOutlastAnElectionBehindAProxyForOnlyTheStream() throws Exception {
         server.proxyStatus = 404;
         Distlock client = connect(builder());
@@ -283,6 +300,11 @@ class StreamTest {
 
     private void pass(Duration duration) {
         time.addAndGet(duration.toNanos());
+    }
+
+    private Session session() {
+        var endpoint = new Endpoint(server.url(), new Credentials(null, null, null, null));
+        return new Session(List.of(endpoint), true, "", Servers.ATTEMPT_TIMEOUT, clock, warning -> { });
     }
 
     private Distlock.Builder builder() {
