@@ -115,7 +115,7 @@ final class Call implements AutoCloseable {
             } finally {
                 attempt.response.cancel(false);
             }
-            if (unusable.size() >= session.servers.size()) {
+            if (session.servers.coversAllEndpoints(unusable)) {
                 throw session.servers.unavailable("no connection is possible");
             }
             long now = session.now();

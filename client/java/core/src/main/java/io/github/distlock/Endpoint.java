@@ -39,14 +39,23 @@ final class Endpoint {
     final String url;
     final DialLimit dialLimit = new DialLimit();
     private final Credentials credentials;
+    /** The host name that TLS verifies, if the URL contains one of its addresses instead. */
+    private final @Nullable String hostName;
     private volatile @Nullable HttpClient http;
+    /** The credentials that {@code http} was built with. */
+    private @Nullable SSLContext httpContext;
     /** Whether {@code http} has had a response, and may therefore have idle connections. */
     private final AtomicBoolean pooling = new AtomicBoolean();
     private volatile boolean hasResponded;
 
     Endpoint(String url, Credentials credentials) {
+        this(url, credentials, null);
+    }
+
+    private Endpoint(String url, Credentials credentials, @Nullable String hostName) {
         this.url = url;
         this.credentials = credentials;
+        this.hostName = hostName;
     }
 
     /**
@@ -105,9 +114,9 @@ final class Endpoint {
         }
     }
 
-    /** Returns an endpoint with the same credentials at another URL. */
-    Endpoint at(String otherUrl) {
-        return new Endpoint(otherUrl, credentials);
+    /** Returns an endpoint for one address of this endpoint's host name. */
+    Endpoint at(String addressUrl) {
+        return new Endpoint(addressUrl, credentials, URI.create(url).getHost());
     }
 
     /**
@@ -152,7 +161,7 @@ final class Endpoint {
 
     private synchronized HttpClient client(SSLContext context) {
         HttpClient client = http;
-        if (client == null || !client.sslContext().equals(context)) {
+        if (client == null || !context.equals(httpContext)) {
             // Parsing responses on the selector thread saves thread switches. TLS handshakes on that thread would delay renewals.
             Executor executor = context.equals(NO_TLS) ? Runnable::run : Threads.POOL;
             // With HTTP/2, renewals would share a connection with waits, and a retry could not replace it.
@@ -160,10 +169,11 @@ final class Endpoint {
                     .version(HttpClient.Version.HTTP_1_1)
                     .connectTimeout(CONNECT_TIMEOUT)
                     .executor(executor)
-                    .sslContext(context)
+                    .sslContext(hostName == null || context.equals(NO_TLS) ? context : NamedPeerContext.wrap(context, hostName))
                     .sslParameters(new SSLParameters())
                     .build();
             http = client;
+            httpContext = context;
         }
         return client;
     }

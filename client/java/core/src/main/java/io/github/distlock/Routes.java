@@ -19,8 +19,9 @@ final class Routes {
 
     private final Servers servers;
     private final List<Route> configured;
+    private final Addresses.Resolver resolver;
     /** The configured routes whose host names may have several addresses. */
-    private final List<Route> named;
+    private final Map<Route, Addresses> named = new LinkedHashMap<>();
     /** Why each endpoint failed, until it responds again. */
     private final Map<Route, String> failures = new LinkedHashMap<>();
     private List<Route> all;
@@ -28,16 +29,21 @@ final class Routes {
     private long fastestRenewal = Long.MAX_VALUE;
     private long nextLookup = Long.MIN_VALUE;
 
-    Routes(Servers servers, List<Endpoint> endpoints) {
+    Routes(Servers servers, List<Endpoint> endpoints, Addresses.Resolver resolver) {
         this.servers = servers;
+        this.resolver = resolver;
         configured = endpoints.stream().map(endpoint -> new Route(servers, endpoint)).toList();
-        named = configured.stream().filter(route -> Addresses.mayExpand(route.endpoint.url)).toList();
+        configured.stream().filter(route -> Addresses.mayExpand(route.endpoint.url)).forEach(route -> named.put(route, new Addresses(route.endpoint)));
         all = configured;
         current = all.get(0);
     }
 
     List<Route> all() {
         return all;
+    }
+
+    List<Route> configured() {
+        return configured;
     }
 
     Route current() {
@@ -112,12 +118,41 @@ final class Routes {
         }
         nextLookup = LeaseClock.NEVER;
         Threads.execute(() -> {
-            List<Endpoint> found = named.stream().flatMap(route -> Addresses.lookUp(route.endpoint.url).stream().map(route.endpoint::at)).toList();
+            Map<Addresses, List<String>> found = new LinkedHashMap<>();
+            named.values().forEach(addresses -> found.put(addresses, addresses.lookUp(resolver)));
             synchronized (servers) {
                 nextLookup = servers.now() + LOOKUP_PAUSE;
-                setAddresses(found);
+                found.forEach(Addresses::update);
+                updateAddresses();
             }
         });
+    }
+
+    /** Adds the other addresses of a route's host name, if it has any. */
+    void useAddressesOf(Route route) {
+        Addresses addresses = named.get(route);
+        if (addresses != null) {
+            addresses.nameFailed();
+            updateAddresses();
+        }
+    }
+
+    /** Reports whether a route leads to an address from a lookup, at which no call has succeeded yet. */
+    boolean isUnprovenAddress(Route route) {
+        return !configured.contains(route) && route.health.lastSuccess == Long.MIN_VALUE;
+    }
+
+    /** Removes an address that does not lead to the cluster. */
+    void rejectAddress(Route route) {
+        named.values().forEach(addresses -> addresses.reject(route.endpoint.url, servers.now()));
+        if (route.equals(current)) {
+            current = all.stream().filter(other -> !other.equals(route)).min(Comparator.comparingInt(this::rank)).orElseThrow();
+        }
+        updateAddresses();
+    }
+
+    private void updateAddresses() {
+        setAddresses(named.values().stream().flatMap(addresses -> addresses.endpoints(servers.now()).stream()).toList());
     }
 
     /** Replaces the routes that lookups have added. The current one stays until the next lookup after its failure. */

@@ -1,5 +1,6 @@
 package io.github.distlock;
 
+import java.net.InetAddress;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -66,10 +67,14 @@ final class Servers {
     private boolean outageReported;
 
     Servers(List<Endpoint> endpoints, boolean usesStreams, LeaseClock clock, Listener listener) {
+        this(endpoints, usesStreams, clock, listener, InetAddress::getAllByName);
+    }
+
+    Servers(List<Endpoint> endpoints, boolean usesStreams, LeaseClock clock, Listener listener, Addresses.Resolver resolver) {
         this.usesStreams = usesStreams;
         this.clock = clock;
         this.listener = listener;
-        routes = new Routes(this, endpoints);
+        routes = new Routes(this, endpoints, resolver);
     }
 
     long now() {
@@ -78,6 +83,11 @@ final class Servers {
 
     synchronized int size() {
         return routes.all().size();
+    }
+
+    /** Reports whether these routes include all that the user has listed. */
+    boolean coversAllEndpoints(Set<Route> some) {
+        return some.containsAll(routes.configured());
     }
 
     Cluster cluster() {
@@ -150,12 +160,25 @@ final class Servers {
 
     void fail(Attempt attempt, DistlockException error) {
         if (error instanceof AttemptFailure failure) {
-            observe(attempt.cluster, failure.cluster);
+            boolean rejected = rejectIfWrongAddress(attempt.route, failure);
+            if (!rejected) {
+                observe(attempt.cluster, failure.cluster);
+            }
             blameEndpoint(attempt, failure);
         } else {
             responded(attempt.route);
         }
         attempt.response.completeExceptionally(error);
+    }
+
+    /** Without the name as Host, an address may lead to a proxy's default site, and even to another cluster. */
+    private synchronized boolean rejectIfWrongAddress(Route route, AttemptFailure failure) {
+        boolean wrongServer = failure.kind == AttemptFailure.Kind.PERMANENT || failure.reason().equals("OTHER_CLUSTER");
+        if (!wrongServer || !routes.isUnprovenAddress(route)) {
+            return false;
+        }
+        routes.rejectAddress(route);
+        return true;
     }
 
     private synchronized void responded(Route route) {
@@ -176,7 +199,13 @@ final class Servers {
         if (failure.isConnectionFailure()) {
             endpoint.dialLimit.failed(attempt.sent, now);
         }
-        boolean mayBeLoadBalancer = size() == 1 && failure.reason().equals("NOT_LEADER");
+        boolean leaderless = failure.reason().equals("NOT_LEADER");
+        boolean recognizesCluster = !cluster.id.isEmpty();
+        boolean mayBeIsolatedMember = leaderless && recognizesCluster;
+        if (failure.isConnectionFailure() || mayBeIsolatedMember) {
+            routes.useAddressesOf(attempt.route);
+        }
+        boolean mayBeLoadBalancer = leaderless && routes.configured().size() == 1;
         if (mayBeLoadBalancer && now >= nextRebalance) {
             nextRebalance = now + REBALANCE_PAUSE;
             endpoint.dropIdleConnections();
@@ -229,6 +258,7 @@ final class Servers {
         }
         sawSilence |= silent.health.isConnected();
         silent.health.markSilent();
+        routes.useAddressesOf(silent);
         routes.failed(silent, "no response");
         silent.leave();
         Threads.execute(listener::serverLeft);

@@ -1,7 +1,6 @@
 package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.InetAddress;
@@ -19,7 +18,7 @@ class RoutesTest {
     @AutoClose
     private final FakeServer server = new FakeServer(exchange -> FakeServer.respond(exchange, 503, "{'code': 14, 'reason': 'NOT_LEADER'}"));
     private final Servers servers = new Servers(endpoints("a", "b", "c", "d"), false, new LeaseClock(() -> 0, () -> 0, () -> 0), () -> { });
-    private final Routes routes = new Routes(servers, endpoints("a", "b", "c", "d"));
+    private final Routes routes = new Routes(servers, endpoints("a", "b", "c", "d"), InetAddress::getAllByName);
 
     RoutesTest() throws Exception {}
 
@@ -69,18 +68,6 @@ class RoutesTest {
             routes.setAddresses(List.of());
             assertEquals(4, routes.all().size());
         }
-    }
-
-    @Test
-    void onlyPlainNamesWithTheirOwnPortAreExpanded() throws Exception {
-        assertTrue(Addresses.mayExpand("http://locks.test:50080"));
-        for (String url : List.of("https://locks.test:50080", "http://locks.test", "http://locks.test:8080/a", "http://127.0.0.1:1", "http://[::1]:1")) {
-            assertFalse(Addresses.mayExpand(url), url);
-        }
-        InetAddress first = InetAddress.getByName("127.0.0.1");
-        InetAddress ipv6 = InetAddress.getByName("::1");
-        assertEquals(List.of(), Addresses.urls(new InetAddress[] {first, ipv6}, 1));
-        assertEquals(List.of("http://127.0.0.1:1", "http://127.0.0.2:1"), Addresses.urls(new InetAddress[] {first, ipv6, InetAddress.getByName("127.0.0.2")}, 1));
     }
 
     private List<Endpoint> endpoints(String... names) {

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
+import java.net.http.WebSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
@@ -41,7 +42,7 @@ class SecurityTest {
 
     @BeforeAll
     static void startServer() throws Exception {
-        for (String command : List.of("init", "server --host 127.0.0.1", "client billing", "client ops")) {
+        for (String command : List.of("init", "server --host 127.0.0.1 --host locks.test", "client billing", "client ops")) {
             TestServer.cli(dir, ("cert " + command + " --dir .").split(" "));
         }
         TestServer.cli(dir, "cert", "init", "--dir", "foreign");
@@ -80,6 +81,14 @@ class SecurityTest {
         try (var plain = new TestServer()) {
             assertUnusable("does not use TLS", Distlock.builder("https://127.0.0.1:" + plain.port()).caFile(dir.resolve("ca.crt")));
         }
+    }
+
+    @Test
+    void addressOfANameIsVerifiedWithThatName() throws Exception {
+        endpoint("https://locks.test:1").at(url()).exchange("cluster/who-am-i", Map.of(), "");
+        Endpoint wrongName = endpoint("https://other.test:1").at(url()); // the certificate lists the address
+        assertFails(AttemptFailure.class, "other.test", () -> wrongName.exchange("cluster/who-am-i", Map.of(), ""));
+        assertFails(AttemptFailure.class, "other.test", () -> wrongName.openSocket(wrongName.identity(), "", new WebSocket.Listener() {}));
     }
 
     @Test
@@ -166,6 +175,10 @@ class SecurityTest {
 
     private static String url() {
         return "https://127.0.0.1:" + server.port();
+    }
+
+    private static Endpoint endpoint(String url) {
+        return new Endpoint(url, new Credentials(null, dir.resolve("ca.crt"), dir.resolve("billing.crt"), dir.resolve("billing.key")));
     }
 
     private static Distlock.Builder secure() {
