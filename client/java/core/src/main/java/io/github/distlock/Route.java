@@ -38,6 +38,9 @@ final class Route {
     /** When the stream answered its probe, or NEVER. */
     private long openedAt = LeaseClock.NEVER;
     private @Nullable Attempt probe;
+    /** A stream that has gone silent. It is used again if it responds before another one opens. */
+    private @Nullable MultiplexStream silentStream;
+    private Scheduler.@Nullable Task silentStreamExpiry;
     /** Whether distlock has ever sent a message on a stream. */
     private boolean streamHasWorked;
     /** Whether a request has ever succeeded. */
@@ -243,8 +246,10 @@ final class Route {
     void leave() {
         boolean hadConnections = endpoint.dropIdleConnections();
         List<Attempt> queued = takeQueued();
-        if (isStreaming() || hadConnections) {
-            retireStream();
+        if (isStreaming()) {
+            setStreamAside();
+        } else if (hadConnections) {
+            retireCurrentStream();
         }
         var unsent = new AttemptFailure(AttemptFailure.Kind.UNSENT, "no response");
         queued.forEach(attempt -> attempt.response.completeExceptionally(unsent));
@@ -252,8 +257,40 @@ final class Route {
         pending.stream().filter(attempt -> attempt.kind != Attempt.Kind.RENEWAL).toList().forEach(attempt -> attempt.response.completeExceptionally(unanswered));
     }
 
-    /** Closes the stream once its attempts have ended. */
-    void retireStream() {
+    private void setStreamAside() {
+        MultiplexStream silent = stream;
+        forgetStream();
+        silentStream = silent;
+        silentStreamExpiry = Threads.schedule(Liveness.MAX_PATIENCE, () -> {
+            synchronized (servers) {
+                retireSilentStream();
+            }
+        });
+    }
+
+    private @Nullable MultiplexStream takeSilentStream() {
+        MultiplexStream taken = silentStream;
+        silentStream = null;
+        if (silentStreamExpiry != null) {
+            silentStreamExpiry.cancel();
+        }
+        return taken;
+    }
+
+    /** Closes the streams once their attempts have ended. */
+    void retireStreams() {
+        retireSilentStream();
+        retireCurrentStream();
+    }
+
+    private void retireSilentStream() {
+        MultiplexStream retired = takeSilentStream();
+        if (retired != null) {
+            retired.retire();
+        }
+    }
+
+    private void retireCurrentStream() {
         MultiplexStream retired = stream;
         if (retired != null) {
             forgetStream();
@@ -283,9 +320,13 @@ final class Route {
         probe = null;
         answered.response.cancel(false);
         health.liveness.measured(servers.now() - answered.sent);
-        if (isStreaming()) {
-            return;
+        if (!isStreaming()) {
+            retireSilentStream();
+            startStreaming();
         }
+    }
+
+    private void startStreaming() {
         openedAt = servers.now();
         fallback.streamOpened();
         dispatch();
@@ -311,6 +352,11 @@ final class Route {
     void received(MultiplexStream from, Json message) {
         synchronized (servers) {
             streamHasWorked = true;
+            if (from.equals(silentStream)) {
+                retireCurrentStream();
+                stream = takeSilentStream();
+                startStreaming();
+            }
             if (from.equals(stream)) {
                 health.streamResponded();
             }
@@ -346,6 +392,8 @@ final class Route {
         synchronized (servers) {
             if (outdated.equals(stream)) {
                 forgetStream();
+            } else if (outdated.equals(silentStream)) {
+                retireSilentStream();
             }
             List.of(outdated.close()).forEach(Attempt::replace);
             dispatch();
@@ -356,6 +404,8 @@ final class Route {
         synchronized (servers) {
             if (failed.equals(stream)) {
                 learnFrom(failure);
+            } else if (failed.equals(silentStream)) {
+                retireSilentStream();
             }
             List.of(failed.close()).forEach(attempt -> servers.fail(attempt, failure));
             dispatch();

@@ -169,7 +169,7 @@ final class Routes {
         if (!latest.contains(current)) {
             latest.add(current);
         }
-        all.stream().filter(route -> !latest.contains(route)).forEach(Route::retireStream);
+        all.stream().filter(route -> !latest.contains(route)).forEach(Route::retireStreams);
         all = List.copyOf(latest);
         failures.keySet().retainAll(all);
     }

@@ -107,7 +107,7 @@ final class Servers {
     synchronized void closeStreams() {
         usesStreams = false;
         for (Route route : routes.all()) {
-            route.retireStream();
+            route.retireStreams();
             route.dispatch();
         }
     }
@@ -253,7 +253,7 @@ final class Servers {
         long since = now() - silenceTimeout();
         for (Route route : routes.all()) {
             if (!route.equals(silent) && route.health.abandonIfUnanswered(since) && route.isIdle()) {
-                route.retireStream();
+                route.retireStreams();
             }
         }
         sawSilence |= silent.health.isConnected();

@@ -96,6 +96,12 @@ final class FakeSocketServer implements AutoCloseable {
             out.write(message.replace('\'', '"').getBytes(UTF_8));
         }
 
+        void awaitClosed() throws InterruptedException {
+            while (!socket.isClosed()) {
+                Thread.sleep(5);
+            }
+        }
+
         private Void serve() throws Exception {
             String request = readHead();
             while (request.contains("who-am-i") && proxyStatus == 0) {

@@ -174,6 +174,27 @@ class StreamTest {
     }
 
     @Test
+    void silentStreamIsUsedAgainIfItRespondsBeforeANewOne() throws Exception {
+        acquire(connect(builder()));
+        Connection silent = server.next("acquire").connection();
+        server.stallsHandshakes = true;
+        silent.silent = true;
+        awaitRequest("GET /v1/stream");
+        silent.silent = false;
+        silent.send("{}");
+        assertSame(silent, eventually("acquire").connection());
+    }
+
+    @Test
+    void silentStreamIsClosedOnceANewOneOpens() throws Exception {
+        acquire(connect(builder()));
+        Connection silent = server.next("acquire").connection();
+        silent.silent = true;
+        assertNotSame(silent, eventually("acquire").connection());
+        silent.awaitClosed();
+    }
+
+    @Test
     void oversizedOperationIsARequest() throws Exception {
         Distlock client = connect(builder());
         new Background<>(() -> client.acquire("a", LockOptions.defaults().metadata(Map.of("a", "é".repeat(MultiplexStream.MAX_OPERATION / 2)))));
@@ -201,9 +222,7 @@ class StreamTest {
         Operation release = server.next("release");
         assertFalse(hold.isHeld());
         release.answer("{}");
-        while (!release.connection().socket.isClosed()) {
-            Thread.sleep(5);
-        }
+        release.connection().awaitClosed();
     }
 
     @Test
