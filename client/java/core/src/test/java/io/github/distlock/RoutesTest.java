@@ -1,11 +1,14 @@
 package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
@@ -54,6 +57,24 @@ class RoutesTest {
             long pause = servers.maxRenewalPause(renewal, renewal.response.handle((body, failure) -> DistlockException.unwrap(failure)).join());
             assertEquals(i < 3, pause == 0, "attempt " + i + " is retried at once");
             assertTrue(pause < SLOW, "attempt " + i + " is retried quickly");
+        }
+    }
+
+    @Test
+    void loneEndpointWithoutALeaderGetsANewConnection() throws Exception {
+        List<InetSocketAddress> connections = new CopyOnWriteArrayList<>();
+        try (var balancer = new FakeServer(exchange -> {
+            if (exchange.getRequestMethod().equals("POST")) { // not a health check
+                connections.add(exchange.getRemoteAddress());
+            }
+            FakeServer.respond(exchange, 503, "{'code': 14, 'reason': 'NOT_LEADER'}");
+        })) {
+            var endpoint = new Endpoint(balancer.url(), new Credentials(null, null, null, null));
+            var lone = new Servers(List.of(endpoint), false, LeaseClock.system(), () -> { });
+            while (connections.size() < 2) {
+                lone.send("locks/release", Map.of(), null, LeaseClock.NEVER).response.exceptionally(failure -> null).get();
+            }
+            assertNotEquals(connections.get(0), connections.get(1));
         }
     }
 

@@ -1,11 +1,16 @@
 package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.ThreadPoolExecutor;
 import org.junit.jupiter.api.Test;
 
 /** Tests the timer's order, cancellation and thread. */
@@ -27,6 +32,33 @@ class SchedulerTest {
         }
         assertEquals(List.of("first", "second"), List.of(ran.take(), ran.take()));
         never.cancel();
+    }
+
+    /** The pool takes a lock to add a thread. A virtual thread that parks there while it holds a monitor pins its carrier. */
+    @Test
+    void callerNeverEntersThePool() throws Exception {
+        var pool = (ThreadPoolExecutor) Threads.POOL;
+        ThreadFactory original = pool.getThreadFactory();
+        Set<Thread> submitters = ConcurrentHashMap.newKeySet();
+        var done = new CompletableFuture<Boolean>();
+        pool.setThreadFactory(task -> {
+            submitters.add(Thread.currentThread());
+            return original.newThread(task);
+        });
+        try {
+            while (submitters.isEmpty()) {
+                var running = new CompletableFuture<Boolean>();
+                Threads.execute(() -> {
+                    running.complete(true);
+                    done.join();
+                });
+                running.get();
+            }
+        } finally {
+            done.complete(true);
+            pool.setThreadFactory(original);
+        }
+        assertFalse(submitters.contains(Thread.currentThread()));
     }
 
     @Test

@@ -96,14 +96,11 @@ class SecurityTest {
         Path file = write("jwt", jwt(3600), "rw-r--r--");
         var suspension = new Suspension();
         var warned = new CountDownLatch(1);
-        var raw = new Endpoint(url(), new Credentials(null, dir.resolve("ca.crt"), dir.resolve("billing.crt"), dir.resolve("billing.key")));
         try (var client = secure().unary(true).tokenFile(file).clock(suspension.clock).onWarning(warning -> warned.countDown()).build();
-                var other = secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build()) {
+                var other = billing()) {
             Hold hold = client.acquire("rotation", OPTIONS);
-            var first = new Background<>(() -> client.acquire("rotation", OPTIONS));
-            Background.awaitWaiters(raw, "rotation", 1);
-            new Background<>(() -> other.acquire("rotation", OPTIONS));
-            Background.awaitWaiters(raw, "rotation", 2);
+            var first = enqueue(client, "rotation", 1);
+            enqueue(other, "rotation", 2);
 
             Files.writeString(file, jwt(-3600));
             assertEquals("TOKEN_EXPIRED", assertThrows(DistlockException.class, () -> client.holders("rotation")).reason());
@@ -123,14 +120,10 @@ class SecurityTest {
     @Test
     void rotatedTokenKeepsHoldAndQueuePosition() throws Exception {
         Path file = write("streamed", jwt(3600), "rw-r--r--");
-        var raw = new Endpoint(url(), new Credentials(null, dir.resolve("ca.crt"), dir.resolve("billing.crt"), dir.resolve("billing.key")));
-        try (var client = secure().tokenFile(file).build();
-                var other = secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build()) {
+        try (var client = secure().tokenFile(file).build(); var other = billing()) {
             Hold hold = client.acquire("streamed", OPTIONS);
-            var first = new Background<>(() -> client.acquire("streamed", OPTIONS));
-            Background.awaitWaiters(raw, "streamed", 1);
-            new Background<>(() -> other.acquire("streamed", OPTIONS));
-            Background.awaitWaiters(raw, "streamed", 2);
+            var first = enqueue(client, "streamed", 1);
+            enqueue(other, "streamed", 2);
             Files.writeString(file, jwt(7200));
             hold.close();
             assertTrue(first.result().isHeld());
@@ -183,6 +176,17 @@ class SecurityTest {
 
     private static Distlock.Builder secure() {
         return Distlock.builder(url()).caFile(dir.resolve("ca.crt"));
+    }
+
+    private static Distlock billing() {
+        return secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build();
+    }
+
+    /** Starts a waiter, and returns once it has this queue position. */
+    private static Background<Hold> enqueue(Distlock client, String name, int position) throws InterruptedException {
+        var waiter = new Background<>(() -> client.acquire(name, OPTIONS));
+        Background.awaitWaiters(endpoint(url()), name, position);
+        return waiter;
     }
 
     private static void assertUnusable(String message, Distlock.Builder builder) {

@@ -174,6 +174,26 @@ class StreamTest {
     }
 
     @Test
+    void renewalIsNotRepeatedOnAQuietStream() throws Exception {
+        Session session = session();
+        Attempt grant = session.servers.send("leases/grant", Map.of(), null, LeaseClock.NEVER);
+        Operation request = server.next("grant");
+        request.answer("{}");
+        grant.response.get();
+        LeaseState lease;
+        synchronized (session) {
+            lease = new LeaseState(session, grant, 3, HOUR.toNanos(), grant.sent, false);
+            request.connection().silent = true;
+            lease.refresh();
+        }
+        assertSame(request.connection(), eventually("keepAlive").connection());
+        synchronized (session) {
+            lease.refresh();
+        }
+        assertNotSame(request.connection(), eventually("keepAlive").connection());
+    }
+
+    @Test
     void silentStreamIsUsedAgainIfItRespondsBeforeANewOne() throws Exception {
         acquire(connect(builder()));
         Connection silent = server.next("acquire").connection();
