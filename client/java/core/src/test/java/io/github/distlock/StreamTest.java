@@ -43,15 +43,17 @@ class StreamTest {
     /** What each reading adds to the clock, which keeps events in order. */
     private final AtomicLong step = new AtomicLong(1);
     private final LeaseClock clock = new LeaseClock(() -> time.addAndGet(step.get()), () -> 0, () -> 0);
-    private final List<Distlock> clients = new ArrayList<>();
+    private final List<AutoCloseable> clients = new ArrayList<>();
 
     StreamTest() throws IOException {}
 
     @AfterEach
-    void closeAll() throws IOException {
+    void closeAll() throws Exception {
         step.set(HOUR.toNanos()); // ends all retries
         server.close();
-        clients.forEach(Distlock::close);
+        for (AutoCloseable client : clients) {
+            client.close();
+        }
     }
 
     @Test
@@ -190,15 +192,13 @@ class StreamTest {
         synchronized (session) {
             lease.refresh();
         }
+        session.servers.noteTtl(0); // shortens the silence timeout
         assertNotSame(request.connection(), eventually("keepAlive").connection());
     }
 
     @Test
     void silentStreamIsUsedAgainIfItRespondsBeforeANewOne() throws Exception {
-        acquire(connect(builder()));
-        Connection silent = server.next("acquire").connection();
-        server.stallsHandshakes = true;
-        silent.silent = true;
+        Connection silent = silenceWaiter(true);
         awaitRequest("GET /v1/stream");
         silent.silent = false;
         silent.send("{}");
@@ -207,9 +207,7 @@ class StreamTest {
 
     @Test
     void silentStreamIsClosedOnceANewOneOpens() throws Exception {
-        acquire(connect(builder()));
-        Connection silent = server.next("acquire").connection();
-        silent.silent = true;
+        Connection silent = silenceWaiter(false);
         assertNotSame(silent, eventually("acquire").connection());
         silent.awaitClosed();
     }
@@ -296,10 +294,23 @@ class StreamTest {
     void rejectedHealthCheckDoesNotBypassASlowHandshake() throws Exception {
         server.proxyStatus = 404;
         server.stallsHandshakes = true;
-        var waiter = acquire(connect(builder()));
+        Session session = session();
+        session.servers.noteTtl(0); // shortens the silence timeout
+        var waiter = acquire(session);
         awaitRequest("GET /v1/cluster/who-am-i");
         awaitRequest("GET /v1/cluster/who-am-i");
         assertFalse(waiter.isDone());
+    }
+
+    /** Starts a waiter that has the shortest silence timeout, and returns its stream, which no longer answers. */
+    private Connection silenceWaiter(boolean stallsHandshakes) throws Exception {
+        Session session = session();
+        acquire(session);
+        Connection stream = server.next("acquire").connection();
+        server.stallsHandshakes = stallsHandshakes;
+        stream.silent = true;
+        session.servers.noteTtl(0);
+        return stream;
     }
 
     /** Closes the stream, and fails new ones until the client has retried this request. */
@@ -343,7 +354,9 @@ class StreamTest {
 
     private Session session() {
         var endpoint = new Endpoint(server.url(), new Credentials(null, null, null, null));
-        return new Session(List.of(endpoint), true, "", Servers.ATTEMPT_TIMEOUT, clock, warning -> { });
+        var session = new Session(List.of(endpoint), true, "", Servers.ATTEMPT_TIMEOUT, clock, warning -> { });
+        clients.add(session::close);
+        return session;
     }
 
     private Distlock.Builder builder() {
@@ -354,6 +367,10 @@ class StreamTest {
         Distlock client = builder.build();
         clients.add(client);
         return client;
+    }
+
+    private static Background<Hold> acquire(Session session) {
+        return new Background<>(new Acquisition(session, null, List.of("a"), LockOptions.defaults().ttl(HOUR))::run);
     }
 
     private static Background<Hold> acquire(Distlock client) {
