@@ -11,6 +11,7 @@ import java.net.http.HttpResponse;
 import java.net.http.WebSocket;
 import java.net.http.WebSocketHandshakeException;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
@@ -21,6 +22,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 import org.jspecify.annotations.Nullable;
@@ -159,6 +161,15 @@ final class Endpoint {
         }
     }
 
+    /** Newer JDKs send no server name indication for a URL with an address, unless these parameters have one. */
+    private SSLParameters parameters(SSLContext context) {
+        var parameters = new SSLParameters();
+        if (hostName != null && !context.equals(NO_TLS)) {
+            parameters.setServerNames(List.of(new SNIHostName(hostName.replaceFirst("\\.$", ""))));
+        }
+        return parameters;
+    }
+
     private synchronized HttpClient client(SSLContext context) {
         HttpClient client = http;
         if (client == null || !context.equals(httpContext)) {
@@ -170,7 +181,7 @@ final class Endpoint {
                     .connectTimeout(CONNECT_TIMEOUT)
                     .executor(executor)
                     .sslContext(hostName == null || context.equals(NO_TLS) ? context : NamedPeerContext.wrap(context, hostName))
-                    .sslParameters(new SSLParameters())
+                    .sslParameters(parameters(context))
                     .build();
             http = client;
             httpContext = context;

@@ -37,33 +37,33 @@ class AddressesTest {
     AddressesTest() throws Exception {}
 
     @Test
-    void brokenConnectionLeadsToTheNextAddress() {
+    void brokenConnectionLeadsToTheNextAddress() throws Exception {
         callUntilAddressIsUsed();
     }
 
     @Test
-    void silenceLeadsToTheNextAddress() {
+    void silenceLeadsToTheNextAddress() throws Exception {
         servers.noteTtl(0);
         byName = exchange -> { };
         callUntilAddressIsUsed();
     }
 
     @Test
-    void memberWithoutALeaderLeadsToTheNextAddressOfAKnownCluster() {
+    void memberWithoutALeaderLeadsToTheNextAddressOfAKnownCluster() throws Exception {
         servers.cluster().id = "ours";
         byName = NOT_LEADER;
         callUntilAddressIsUsed();
     }
 
     @Test
-    void addressOfAnotherSiteIsDropped() {
+    void addressOfAnotherSiteIsDropped() throws Exception {
         byAddress = exchange -> FakeServer.respond(exchange, 404, "no such site");
         callUntilAddressIsUsed();
         assertEquals(1, servers.size());
     }
 
     @Test
-    void addressOfAnotherClusterIsDroppedAndEndsNoLease() {
+    void addressOfAnotherClusterIsDroppedAndEndsNoLease() throws Exception {
         servers.cluster().id = "ours";
         byAddress = exchange -> FakeServer.respond(exchange, 400, "{'code': 9, 'reason': 'OTHER_CLUSTER', 'metadata': {'cluster': 'theirs'}}");
         callUntilAddressIsUsed();
@@ -72,7 +72,7 @@ class AddressesTest {
     }
 
     @Test
-    void unusableNameEndsACallWhateverItsAddressesDo() {
+    void unusableNameEndsACallWhateverItsAddressesDo() throws Exception {
         Route name = call().route;
         callUntilAddressIsUsed();
         assertTrue(servers.coversAllEndpoints(Set.of(name)));
@@ -108,7 +108,7 @@ class AddressesTest {
         }
     }
 
-    private void callUntilAddressIsUsed() {
+    private void callUntilAddressIsUsed() throws Exception {
         Attempt last;
         do {
             time.addAndGet(TimeUnit.MILLISECONDS.toNanos(100));
@@ -117,13 +117,13 @@ class AddressesTest {
     }
 
     /** On a busy machine, the client may take the server for silent. */
-    private static boolean wasAnswered(Attempt attempt) {
-        return attempt.response.handle((body, failure) -> failure == null || !failure.getMessage().equals("no response")).join();
+    private static boolean wasAnswered(Attempt attempt) throws Exception {
+        return attempt.response.handle((body, failure) -> failure == null || !failure.getMessage().equals("no response")).get();
     }
 
-    private Attempt call() {
+    private Attempt call() throws Exception {
         Attempt attempt = servers.send("locks/release", Map.of(), null, LeaseClock.NEVER);
-        attempt.response.exceptionally(failure -> null).join();
+        attempt.response.exceptionally(failure -> null).get();
         return attempt;
     }
 
