@@ -94,6 +94,8 @@ type ReleaseRequest struct {
 	// the handover is not possible, nothing is released. 0 grants the next waiter as usual.
 	// Errors: *Refusal NOT_WAITING, DEADLOCK; *HeldError.
 	To ID
+	// Outcome is dropped below machine.LevelOutcomes, because a release must not fail for it.
+	Outcome *machine.WorkOutcome
 }
 
 // SetMetadataRequest replaces a hold's metadata. Pass Reply.Revision as Replaces in the next
@@ -263,6 +265,7 @@ type LockInfo struct {
 	RecallRemaining map[fence.Token]time.Duration
 	// HoldRemaining does the same for holders with a maximum hold time.
 	HoldRemaining map[fence.Token]time.Duration
+	Refusals      *Refusals // nil if this node knows of none
 }
 
 // TokenCheck is the response to a CheckTokenRequest.

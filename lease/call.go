@@ -165,6 +165,9 @@ func (c *call) complete(l *loop, r *machine.Result, err error) {
 	case x.group != nil:
 		x.group.complete(l, c.op, r, err)
 	case c.fromClient():
+		if err != nil {
+			l.countRefusal(c.cmd, err)
+		}
 		reply := Reply{Op: c.op, Err: err, Broke: r.Broke, BrokenLocks: r.BrokenLocks, Revision: r.Revision}
 		switch cmd := c.cmd.(type) {
 		case *machine.Acquire:

@@ -102,6 +102,7 @@ func (m *Manager) withTimes(k machine.Lock) LockInfo {
 	return LockInfo{
 		Lock: k, DelayRemaining: blocked.All, MinHoldRemaining: blocked.MinHold,
 		RecallRemaining: m.recallsLeft(k.Holders), HoldRemaining: m.holdsLeft(k.Holders),
+		Refusals: m.refusals.ofLock(k.Name, m.clock),
 	}
 }
 

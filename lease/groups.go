@@ -85,6 +85,7 @@ type GroupStatus struct {
 	Holds, Waiters         int
 	OldestHold, OldestWait time.Duration
 	LastRelease            int64 // stamp of the last clean release; 0 if none is known
+	LastSuccess            int64 // likewise, for a release that reported success
 }
 
 // GroupStatus returns the state of each group by number, or nil without groups. Its cost is linear
@@ -97,7 +98,7 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 	s.mu.Lock()
 	view := s.machine.Copy()
 	for group, stamp := range s.lastReleases {
-		all[group].LastRelease = stamp
+		all[group].LastRelease, all[group].LastSuccess = stamp, s.lastSuccesses[group]
 	}
 	s.mu.Unlock()
 
@@ -138,6 +139,9 @@ func (l *loop) observeGroups(e *Event) {
 		l.m.observer.GroupHeld(group, took)
 		if e.Cause != machine.EndReleased {
 			l.m.observer.GroupLost(group, e.Cause.String())
+		}
+		if e.Outcome != nil {
+			l.m.observer.GroupReported(group, e.Outcome.Succeeded)
 		}
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// LastReleases holds the stamp of each group's last clean release, by the hash of its prefix. Hashes
+// LastReleases holds the stamp of each group's last clean or successful release, by the hash of its prefix. Hashes
 // keep it small whatever the prefixes are.
 //
 // Every member derives the stamps from the entries that it applies, and the log saves them beside
@@ -27,7 +27,8 @@ func (g *Groups) key(group int) uint64 {
 // given to a log or a manager.
 func (s *Store) SetGroups(groups *Groups) {
 	if groups != nil {
-		s.groups, s.lastReleases = groups, make([]int64, len(groups.prefixes)+1)
+		count := len(groups.prefixes) + 1
+		s.groups, s.lastReleases, s.lastSuccesses = groups, make([]int64, count), make([]int64, count)
 	}
 }
 
@@ -37,33 +38,46 @@ func (s *Store) recordReleases(events []Event) {
 	for i := range events {
 		if e := &events[i]; e.Kind == machine.EventHoldEnded && e.Cause == machine.EndReleased && !e.Unused {
 			for _, lock := range e.Locks {
-				s.lastReleases[s.groups.groupOf(lock.Name)] = e.Stamp
+				group := s.groups.groupOf(lock.Name)
+				s.lastReleases[group] = e.Stamp
+				if e.Outcome != nil && e.Outcome.Succeeded {
+					s.lastSuccesses[group] = e.Stamp
+				}
 			}
 		}
 	}
 }
 
 // LastReleases returns the stamps to save with a snapshot.
-func (s *Store) LastReleases() LastReleases {
+func (s *Store) LastReleases() (releases, successes LastReleases) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	return s.groups.save(s.lastReleases), s.groups.save(s.lastSuccesses)
+}
+
+// RestoreLastReleases adopts the stamps that were saved with a snapshot. A group that the snapshot
+// lacks keeps its stamp.
+func (s *Store) RestoreLastReleases(releases, successes LastReleases) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.groups.restore(s.lastReleases, releases)
+	s.groups.restore(s.lastSuccesses, successes)
+}
+
+func (g *Groups) save(stamps []int64) LastReleases {
 	saved := make(LastReleases)
-	for group, stamp := range s.lastReleases {
+	for group, stamp := range stamps {
 		if stamp != 0 {
-			saved[s.groups.key(group)] = stamp
+			saved[g.key(group)] = stamp
 		}
 	}
 	return saved
 }
 
-// RestoreLastReleases adopts the stamps that were saved with a snapshot. A group that the snapshot
-// lacks keeps its stamp.
-func (s *Store) RestoreLastReleases(saved LastReleases) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for group := range s.lastReleases {
-		if stamp, ok := saved[s.groups.key(group)]; ok {
-			s.lastReleases[group] = stamp
+func (g *Groups) restore(stamps []int64, saved LastReleases) {
+	for group := range stamps {
+		if stamp, ok := saved[g.key(group)]; ok {
+			stamps[group] = stamp
 		}
 	}
 }

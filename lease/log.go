@@ -72,6 +72,7 @@ type Member struct {
 	// Settings holds, by flag name, what should be equal on all members. It is empty while the member
 	// is unreachable, and for builds that do not report it.
 	Settings map[string]Setting
+	Trouble  string // why this node cannot reach it; "" if it can
 }
 
 // Setting is the value of a member's setting, or the digest of the file that it names.

@@ -68,6 +68,7 @@ func (l *loop) reset() {
 	l.rounds.pause = timer{kind: timerPause}
 	l.handoff = handoff{pause: timer{kind: timerPause}}
 	l.m.deadlines.reset()
+	l.m.refusals.reset()
 }
 
 // maxFired limits the timers that one turn checks.

@@ -69,6 +69,7 @@ type Manager struct {
 	longest   atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
 	replies   sync.Pool     // reply channels for Do
 	deadlines deadlines     // published by the loop
+	refusals  refusals
 
 	leadership atomic.Pointer[Leadership] // published by the loop
 }

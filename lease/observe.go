@@ -3,7 +3,8 @@ package lease
 import "time"
 
 // Observer is notified of the manager's activity, for metrics. Its methods run on the
-// manager's loop, so they must return immediately and must not call the manager.
+// manager's loop, so they must return immediately and must not call the manager. GroupRefused also runs on
+// other goroutines.
 type Observer interface {
 	// Granted reports a grant and how long its call waited, which is 0 if it did not wait.
 	Granted(waited time.Duration)
@@ -22,6 +23,10 @@ type Observer interface {
 	GroupHeld(group int, held time.Duration)
 	// GroupLost follows GroupHeld if the hold was lost.
 	GroupLost(group int, cause string)
+	// GroupReported follows GroupHeld if the release had an outcome.
+	GroupReported(group int, succeeded bool)
+	// GroupRefused reports a refused acquisition, once for each of its groups; see Refusals.
+	GroupRefused(group int, reason string)
 }
 
 type nopObserver struct{}
@@ -35,3 +40,5 @@ func (nopObserver) Turned(time.Duration)         {}
 func (nopObserver) GroupWaited(int, time.Duration) {}
 func (nopObserver) GroupHeld(int, time.Duration)   {}
 func (nopObserver) GroupLost(int, string)          {}
+func (nopObserver) GroupReported(int, bool)        {}
+func (nopObserver) GroupRefused(int, string)       {}

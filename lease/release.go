@@ -8,6 +8,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
+// MaxOutcomeDetail limits the text of a release's outcome, in bytes.
+const MaxOutcomeDetail = 256
+
 func (r *ReleaseRequest) task(m *Manager) (task, error) {
 	if err := checkToken(r.Token); err != nil {
 		return nil, err
@@ -26,6 +29,15 @@ func (r *ReleaseRequest) task(m *Manager) (task, error) {
 	}{cmd: machine.Release{Caller: r.Caller, Lease: r.Lease, Name: r.Name, Token: r.Token, Request: r.Request}}
 	if r.Lease == 0 || !m.store.Level().Supports(&alloc.cmd) {
 		alloc.cmd.Request = 0
+	}
+	if r.Outcome != nil {
+		isSupported, err := m.supports(machine.LevelOutcomes)
+		if err = cmp.Or(checkString("outcome.detail", r.Outcome.Detail, MaxOutcomeDetail), err); err != nil {
+			return nil, err
+		}
+		if isSupported {
+			alloc.cmd.Outcome = r.Outcome
+		}
 	}
 	if r.To != 0 {
 		return newCall(OpRelease, &machine.HandOver{Release: alloc.cmd, To: r.To}), nil
@@ -49,11 +61,19 @@ func (m *Manager) supportedReason(reason string, level machine.Level) (string, e
 	if reason == "" {
 		return "", nil
 	}
-	err := m.requireLevel(level, "reasons")
-	if _, isTooOld := errors.AsType[*LevelError](err); isTooOld {
-		return "", nil
+	if isSupported, err := m.supports(level); !isSupported {
+		return "", err
 	}
-	return reason, err
+	return reason, nil
+}
+
+// supports is requireLevel for a field that a request can do without.
+func (m *Manager) supports(level machine.Level) (bool, error) {
+	err := m.requireLevel(level, "")
+	if _, isTooOld := errors.AsType[*LevelError](err); isTooOld {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 func (r *SetMetadataRequest) task(m *Manager) (task, error) {

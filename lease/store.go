@@ -23,8 +23,9 @@ type Store struct {
 	waiting    waitingWatchers
 	subscriber Subscriber // may be nil
 
-	groups       *Groups // nil for none; set before the store is shared
-	lastReleases []int64 // by group; see LastReleases
+	groups        *Groups // nil for none; set before the store is shared
+	lastReleases  []int64 // by group; see LastReleases
+	lastSuccesses []int64 // likewise, for releases that reported success
 }
 
 // Subscriber receives every change of a Store, in order. Its methods run while the store is

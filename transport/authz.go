@@ -72,7 +72,9 @@ func permissionFor(op lease.Operation) permission {
 // records the caller in op. A follower leaves it to the leader to deny a request.
 func (c *caller) submit(op lease.Operation) error {
 	if err := c.authorize(op); err != nil {
-		return c.rejectAsLeader(err)
+		err = c.rejectAsLeader(err)
+		c.countRefusal(op, err)
+		return err
 	}
 	return c.checkNames(op)
 }

@@ -29,6 +29,8 @@ func (j *authzManager) Status() lease.Status {
 
 func (j *authzManager) Repeats(*lease.AcquireRequest) bool { return false }
 
+func (j *authzManager) CountRefusal(lease.Operation, string) {}
+
 func gateOf(t *testing.T, leads bool, policy string) *gate {
 	t.Helper()
 	p, err := auth.Parse([]byte(policy))

@@ -53,7 +53,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	for _, m := range list {
 		member := &pb.Member{
 			Id: m.ID, ClientAddress: m.ClientAddress, PeerAddress: m.PeerAddress, Role: m.Role, Leader: m.Leader,
-			Healthy: m.Healthy, AppliedIndex: m.AppliedIndex, Incarnation: m.Incarnation, Version: m.Version, Policy: m.Policy,
+			Healthy: m.Healthy, AppliedIndex: m.AppliedIndex, Incarnation: m.Incarnation, Version: m.Version, Policy: m.Policy, Trouble: m.Trouble,
 		}
 		if m.SyncTime > 0 {
 			member.SyncTime = durationpb.New(m.SyncTime)
@@ -75,7 +75,11 @@ func (s *clusterService) Health(ctx context.Context, r *pb.HealthRequest) (out *
 	if s.cfg.Health == nil {
 		return s.UnimplementedClusterServiceServer.Health(ctx, r)
 	}
-	s.work.yield(func() { out = s.cfg.Health(r.GetDigestIndex()) })
+	s.work.yield(func() {
+		out = s.cfg.Health(r.GetDigestIndex())
+		byLock, byPrincipal := s.cfg.Manager.Refusals()
+		out.RefusedLocks, out.RefusedPrincipals = c.visibleRefusals(byLock), c.visibleRefusals(byPrincipal)
+	})
 	return out, nil
 }
 

@@ -73,6 +73,9 @@ func (o *operations) convert(ctx context.Context, req any) (lease.Operation, err
 			Lease: lease.ID(r.GetLeaseId()), Name: r.GetName(), Token: fence.Token(r.GetToken()), Request: lease.RequestID(r.GetRequestId()),
 			To: lease.ID(r.GetToLeaseId()),
 		}
+		if outcome := r.GetOutcome(); outcome != nil {
+			o.release.Outcome = &machine.WorkOutcome{Succeeded: outcome.GetSucceeded(), Detail: outcome.GetDetail()}
+		}
 		return &o.release, nil
 	case *pb.AbandonRequest:
 		ids := o.abandon.Requests[:0]
@@ -341,7 +344,17 @@ func lockInfo(k lease.LockInfo) *pb.Lock {
 	if k.DelayRemaining > 0 {
 		out.DelayRemaining = durationpb.New(k.DelayRemaining)
 	}
+	if k.Refusals != nil {
+		out.Refusals = refusalsProto(k.Refusals)
+	}
 	return out
+}
+
+func outcomeProto(o *machine.WorkOutcome) *pb.Outcome {
+	if o == nil {
+		return nil
+	}
+	return &pb.Outcome{Succeeded: o.Succeeded, Detail: o.Detail}
 }
 
 // maxListedSlots limits the slots that one lease shows. With the longest lock names, more could
@@ -403,7 +416,7 @@ func appendEvent(list []*pb.Event, e lease.Event, wanted func(name string) bool)
 			Revision: e.Revision, Kind: kind, Name: k.Name, LeaseId: uint64(e.Lease), Owner: e.Owner,
 			Token: uint64(e.Token), Floor: uint64(k.Floor), Mode: pb.Mode(e.Mode), Cause: pb.EndCause(e.Cause),
 			By: e.By, Time: timestamp(e.Stamp), Principal: e.Principal, ByPrincipal: e.ByPrincipal,
-			HandedOverBy: uint64(e.HandedBy), Reason: e.Reason,
+			HandedOverBy: uint64(e.HandedBy), Reason: e.Reason, Outcome: outcomeProto(e.Outcome),
 		}
 		if e.Delay != nil {
 			p.Delay = durationpb.New(time.Duration(e.Delay.Duration))

@@ -116,3 +116,5 @@ func TestLeaseWithManySlotsFitsIntoResponse(t *testing.T) {
 		t.Error("too much was left out")
 	}
 }
+
+func (*upgradingManager) CountRefusal(lease.Operation, string) {}

@@ -65,6 +65,8 @@ type Manager interface {
 	Watch(ctx context.Context, prefix string, from uint64) (*lease.Watcher, error)
 	Repeats(*lease.AcquireRequest) bool
 	Idle(lease.Operation) bool
+	CountRefusal(op lease.Operation, reason string)
+	Refusals() (byLock, byPrincipal []lease.Refusals)
 	Status() lease.Status
 }
 

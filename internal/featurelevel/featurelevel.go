@@ -16,9 +16,10 @@ const (
 	HoldLimits = 10 // Acquire.AtMost, ExpireHold; slots
 	SlotLists  = 11 // SlotListKey
 	Unused     = 12 // Abandon.Unused; a minimum hold time records its grant
+	Outcomes   = 13 // Release.Outcome; replicas save each group's last success beside a snapshot
 
 	// Newest is the highest level that this build supports.
-	Newest = Unused
+	Newest = Outcomes
 )
 
 // Features that share a level with one of those above.

@@ -29,6 +29,7 @@ type Entry struct {
 
 	Cause                   machine.EndCause // 0 unless its end was recorded
 	By, ByPrincipal, Reason string
+	Outcome                 *machine.WorkOutcome // nil unless its release reported one
 	// EndUnknown means that the entry was still open when a gap began. End is then the gap's start.
 	EndUnknown bool
 
@@ -117,6 +118,16 @@ func (e *Entry) code(c *coder) {
 	if c.hasMore() && optional(c, &e.Closed) {
 		number(c, &e.Closed.Token)
 		number(c, &e.Closed.MinHold)
+	}
+	if c.hasMore() {
+		codeOutcome(c, &e.Outcome)
+	}
+}
+
+func codeOutcome(c *coder, outcome **machine.WorkOutcome) {
+	if optional(c, outcome) {
+		c.flags(&(*outcome).Succeeded)
+		c.text(&(*outcome).Detail)
 	}
 }
 

@@ -125,7 +125,12 @@ func codeChunk(chunk *[]machine.Event) func(*coder) {
 		codeReason(e, c)
 		prev = e
 	}
-	return func(c *coder) { list(c, chunk, code) }
+	return func(c *coder) {
+		list(c, chunk, code)
+		for i := 0; i < len(*chunk) && c.hasMore(); i++ { // after the list, where earlier releases ignore them
+			codeOutcome(c, &(*chunk)[i].Outcome)
+		}
+	}
 }
 
 // codeReason encodes or decodes an event's recall. A break has none, so its reason is stored in

@@ -172,6 +172,9 @@ func sizeOf(e *machine.Event) (n int) {
 	}
 	for _, k := range e.Locks {
 		n += entryBytes + len(k.Name) + len(e.Owner) + len(e.Principal)
+		if e.Outcome != nil {
+			n += len(e.Outcome.Detail)
+		}
 	}
 	return n
 }

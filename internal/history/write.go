@@ -88,6 +88,7 @@ func (t *txn) apply(name string, slots []machine.Slot, event, lastEnd *machine.E
 		}
 		e.End = max(event.Stamp, e.Start, e.Granted) // a new leader's clock may be behind
 		e.Cause, e.By, e.ByPrincipal, e.Reason = event.Cause, event.By, event.ByPrincipal, event.Reason
+		e.Outcome = event.Outcome
 		if r := event.Recall; r != nil {
 			e.By, e.ByPrincipal, e.Reason = r.By, r.ByPrincipal, r.Reason
 		}

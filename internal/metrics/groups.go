@@ -16,6 +16,7 @@ type Group struct {
 	Holds, Waiters         int
 	OldestHold, OldestWait time.Duration
 	LastRelease            int64 // nanoseconds since 1970; 0 if none is known
+	LastSuccess            int64 // likewise
 }
 
 // groupBuckets span from a short critical section to a job that takes a day.
@@ -27,6 +28,8 @@ type groupMetrics struct {
 	status       func() []Group
 	waits, holds []prometheus.Observer
 	lost         *prometheus.CounterVec
+	outcomes     *prometheus.CounterVec
+	refused      *prometheus.CounterVec
 }
 
 // newGroupMetrics registers every series of every group, because Prometheus cannot see an increase
@@ -38,10 +41,14 @@ func newGroupMetrics(registry *prometheus.Registry, cfg Config) *groupMetrics {
 	}
 	waits := histogram("group_wait_seconds", "Time that granted acquisitions spent waiting, for those that had to wait, by group.")
 	holds := histogram("group_hold_seconds", "Duration of holds that were released or lost, by group.")
-	lost := prometheus.CounterOpts{Name: "distlock_group_lost_total", Help: "Holds that ended without being released, by group and cause."}
+	counter := func(name, help, label string) *prometheus.CounterVec {
+		return auto.NewCounterVec(prometheus.CounterOpts{Name: "distlock_" + name, Help: help}, []string{"group", label})
+	}
 	g := &groupMetrics{
 		labels: slices.Concat(cfg.Groups, []string{OtherGroup}), status: cfg.GroupStatus,
-		lost: auto.NewCounterVec(lost, []string{"group", "cause"}),
+		lost:     counter("group_lost_total", "Holds that ended without being released, by group and cause.", "cause"),
+		outcomes: counter("group_outcomes_total", "Releases that reported an outcome, by group and outcome.", "outcome"),
+		refused:  counter("group_refused_total", "Acquisitions that were rejected or timed out, by group and reason.", "reason"),
 	}
 	for _, label := range g.labels {
 		g.waits = append(g.waits, waits.WithLabelValues(label))
@@ -49,6 +56,11 @@ func newGroupMetrics(registry *prometheus.Registry, cfg Config) *groupMetrics {
 		for _, cause := range cfg.Causes {
 			g.lost.WithLabelValues(label, cause)
 		}
+		for _, reason := range cfg.GroupReasons {
+			g.refused.WithLabelValues(label, reason)
+		}
+		g.outcomes.WithLabelValues(label, succeeded)
+		g.outcomes.WithLabelValues(label, failed)
 	}
 	registry.MustRegister(g)
 	return g
@@ -60,11 +72,12 @@ var (
 	groupOldestHold  = desc("group_oldest_hold_seconds", "Age of a group's oldest hold; 0 if there is none.", "group")
 	groupOldestWait  = desc("group_oldest_waiter_seconds", "How long a group's oldest waiter has been waiting; 0 if there is none.", "group")
 	groupLastRelease = desc("group_last_release_timestamp_seconds", "Time of a group's last clean release; 0 if none is known.", "group")
+	groupLastSuccess = desc("group_last_success_timestamp_seconds", "Time of a group's last release that reported success; 0 if none is known.", "group")
 )
 
 // Describe implements prometheus.Collector.
 func (*groupMetrics) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease} {
+	for _, d := range []*prometheus.Desc{groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess} {
 		out <- d
 	}
 }
@@ -80,6 +93,7 @@ func (g *groupMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(groupOldestHold, s.OldestHold.Seconds())
 		gauge(groupOldestWait, s.OldestWait.Seconds())
 		gauge(groupLastRelease, time.Duration(s.LastRelease).Seconds())
+		gauge(groupLastSuccess, time.Duration(s.LastSuccess).Seconds())
 	}
 }
 
@@ -96,4 +110,20 @@ func (m *Metrics) GroupHeld(group int, held time.Duration) {
 // GroupLost records a hold in a group that ended without being released.
 func (m *Metrics) GroupLost(group int, cause string) {
 	m.groups.lost.WithLabelValues(m.groups.labels[group], cause).Inc()
+}
+
+const succeeded = "succeeded"
+
+// GroupReported records the outcome of a release in a group.
+func (m *Metrics) GroupReported(group int, hasSucceeded bool) {
+	outcome := failed
+	if hasSucceeded {
+		outcome = succeeded
+	}
+	m.groups.outcomes.WithLabelValues(m.groups.labels[group], outcome).Inc()
+}
+
+// GroupRefused records an acquisition in a group that was rejected or timed out.
+func (m *Metrics) GroupRefused(group int, reason string) {
+	m.groups.refused.WithLabelValues(m.groups.labels[group], reason).Inc()
 }

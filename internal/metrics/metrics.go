@@ -36,6 +36,8 @@ type Status struct {
 	// LostAudit counts the events that could not be written to the audit log.
 	LostAudit int64
 	Members   []Member // the leader's view; nil on other nodes
+	Peers     []Peer   // this node's view of the other members
+	Caps      []Cap
 	Limits    []Limit
 	Issuers   []Issuer
 	Data      *Data    // nil for an in-memory server, and until the first measurement
@@ -49,6 +51,19 @@ type Member struct {
 	ID      string
 	Answers bool
 	Lag     uint64 // in log entries
+}
+
+// Peer is another member, and whether this node can connect to it.
+type Peer struct {
+	ID          string
+	IsReachable bool
+}
+
+// Cap is a cap of the policy for which a principal is being refused.
+type Cap struct {
+	Principal, Key string
+	Owners         string // describes the owners that use the most
+	Used           int
 }
 
 // Issuer is a JWT issuer.
@@ -115,6 +130,8 @@ type Config struct {
 	// comes last. GroupStatus is called at every scrape if there are groups, and returns them by number.
 	Groups      []string
 	GroupStatus func() []Group
+	// GroupReasons lists the rejection reasons whose counters start at 0 in each group.
+	GroupReasons []string
 }
 
 // New creates the metrics of one server.
@@ -214,6 +231,13 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	for _, m := range s.Members {
 		gauge(desc("member_up", "1 if the member responds to the leader. Only the leader reports this.", "member"), boolToFloat(m.Answers), m.ID)
 		gauge(desc("member_lag_entries", "Log entries that a member is missing, as seen by the leader.", "member"), float64(m.Lag), m.ID)
+	}
+	for _, p := range s.Peers {
+		gauge(desc("peer_reachable", "1 if this member can connect to another member's peer port.", "member"), boolToFloat(p.IsReachable), p.ID)
+	}
+	for _, c := range s.Caps {
+		const help = "Leases or waiters of a principal that is being refused for that cap; absent otherwise. Only the leader reports this."
+		gauge(desc("cap_reached", help, "principal", "cap", "owners"), float64(c.Used), c.Principal, c.Key, c.Owners)
 	}
 	for _, i := range s.Issuers {
 		gauge(desc("issuer_keys", "Signing keys that this member has for a JWT issuer.", "issuer"), float64(i.Keys), i.Name)

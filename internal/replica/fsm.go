@@ -51,6 +51,8 @@ type note struct {
 	// LastReleases, in a snapshot, feeds the metrics per group of locks. It depends on the
 	// configuration of the member that took the snapshot. (Level 12.)
 	LastReleases lease.LastReleases `json:"lastReleases,omitempty"`
+	// LastSuccesses is the same for releases that reported success. (Level 13.)
+	LastSuccesses lease.LastReleases `json:"lastSuccesses,omitempty"`
 }
 
 // noteMark is the first byte of a note entry. A batch starts with its version instead.
@@ -150,7 +152,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 		n.Chain = new(f.chain)
 	}
 	if f.store.Level() >= machine.LevelLastReleases {
-		n.LastReleases = f.store.LastReleases()
+		n.LastReleases, n.LastSuccesses = f.store.LastReleases()
 	}
 	return snapshot{n, f.store.View()}, nil
 }
@@ -166,8 +168,8 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 		f.restoreErr = err
 		return err
 	}
-	f.store.RestoreLastReleases(n.LastReleases)
-	n.LastReleases = nil // the store has the current ones
+	f.store.RestoreLastReleases(n.LastReleases, n.LastSuccesses)
+	n.LastReleases, n.LastSuccesses = nil, nil // the store has the current ones
 	f.note = n
 	f.note.Chain, f.chain = nil, chain{}
 	if n.Chain != nil {

@@ -90,7 +90,12 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 		leaderID = ""
 	}
 	servers := r.servers()
-	answers := r.probeAll(servers, membersTimeout(ctx))
+	timeout := membersTimeout(ctx)
+	var errs map[raft.ServerID]error
+	var retest sync.WaitGroup
+	retest.Go(func() { errs = r.reach.probe(r.reach.suspects(servers), timeout) })
+	answers := r.probeAll(servers, timeout)
+	retest.Wait()
 	furthest := uint64(0)
 	for _, s := range servers {
 		furthest = max(furthest, answers[s.ID].GetAppliedIndex())
@@ -101,6 +106,9 @@ func (r *Replica) Members(ctx context.Context) (list []lease.Member, leader stri
 			PeerAddress: string(s.Address), Role: roleOf(s), Leader: s.ID == leaderID,
 			ClientAddress: about.GetClientAddress(), AppliedIndex: about.GetAppliedIndex(), Version: about.GetVersion(), Policy: about.GetPolicy(),
 			Healthy: about != nil && about.GetAppliedIndex()+r.maxLag() >= furthest, SyncTime: syncTimeOf(about), Settings: settingsOf(about),
+		}
+		if m.Trouble = describeTrouble(errs[s.ID]); m.Trouble == "" && about == nil {
+			m.Trouble = "no response"
 		}
 		m.ID, m.Incarnation = peer.SplitID(s.ID)
 		if s.ID == r.self {

@@ -85,6 +85,7 @@ func newReplica(cfg Config) *Replica {
 	r.proposer = proposer{core: c, queue: make(chan proposal, 64), abandoned: make(chan struct{})}
 	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
 	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
+	r.reach.core = c
 	r.watchdog = watchdog{core: c, suspicion: make(chan struct{}, 1)}
 	return r
 }
@@ -227,6 +228,7 @@ func (r *Replica) startComponents(mode bootstrapMode) {
 		r.life.group.Go(r.elector.run)
 		r.life.group.Go(r.diskWatch.run)
 		r.life.group.Go(r.watchdog.run)
+		r.life.group.Go(r.reach.run)
 		r.life.everySecond(r.digests.check)
 		if peer.HasHostName(r.cfg.PeerAddress) {
 			r.life.group.Go(r.announce)

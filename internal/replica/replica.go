@@ -41,6 +41,7 @@ type Replica struct {
 	relocation   relocation
 	supersession supersession
 	watchdog     watchdog
+	reach        reachWatch
 }
 
 // NodeID returns this member's name.

@@ -215,3 +215,34 @@ func TestInvalidGroups(t *testing.T) {
 		t.Errorf("errors for 100 groups = %v, want none", errs)
 	}
 }
+
+func TestGroupOutcomesAndRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithMetrics, withGroups("nightly")).AwaitNewestLevel()
+		finish := func(outcome *pb.Outcome) float64 {
+			r.Clock.Advance(time.Hour)
+			h := r.Acquire("nightly", time.Hour)
+			r.Locks().Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"nightly"}, Ttl: rig.Span(time.Hour)})
+			if _, err := r.Locks().Release(t.Context(), &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), Outcome: outcome}); err != nil {
+				t.Fatal(err)
+			}
+			return float64(r.Clock.Now().Unix())
+		}
+		succeededAt := finish(&pb.Outcome{Succeeded: true})
+		finish(nil)
+		failedAt := finish(&pb.Outcome{})
+		checkGroupValues(r, map[string]float64{
+			`outcomes_total{group="nightly",outcome="succeeded"}`: 1,
+			`outcomes_total{group="nightly",outcome="failed"}`:    1,
+			`refused_total{group="nightly",reason="LOCK_HELD"}`:   3,
+			`refused_total{group="other",reason="LOCK_HELD"}`:     0,
+		})
+		stopAll(r)
+		r = restart(r).AwaitNewestLevel()
+		for series, want := range map[string]float64{"success": succeededAt, "release": failedAt} {
+			if got := groupValue(r, "last_"+series+`_timestamp_seconds{group="nightly"}`); int64(got) != int64(want) {
+				t.Errorf("after a restart, the last %s was at %.0f, want %.0f", series, got, want)
+			}
+		}
+	})
+}

@@ -59,7 +59,7 @@ func (s *Server) usage() []metrics.Limit {
 // healthReport builds the response to a Health call. It includes the digest at log index
 // digestIndex, or the latest digest if that is 0.
 func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
-	out := &pb.HealthResponse{NodeId: s.node().ID}
+	out := &pb.HealthResponse{NodeId: s.node().ID, Caps: capsProto(s.capsReached())}
 	used := s.usage()
 	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // available on Linux
 		used = append(used, metrics.Limit{Of: "files", Used: len(open), Most: openFileLimit()})
@@ -83,7 +83,8 @@ func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	}
 	for _, p := range []*portTLS{&s.tls.clients, &s.tls.peers} {
 		if p.source() != nil {
-			out.Certificates = append(out.Certificates, &pb.Certificate{To: p.audience, Ends: timestamppb.New(p.expiresAt())})
+			leaf := p.material.Load().Pair.Leaf
+			out.Certificates = append(out.Certificates, &pb.Certificate{To: p.audience, From: timestamppb.New(leaf.NotBefore), Ends: timestamppb.New(leaf.NotAfter)})
 		}
 	}
 	for _, i := range s.access.issuers.Status() {

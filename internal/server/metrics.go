@@ -29,6 +29,9 @@ func (s *Server) status() metrics.Status {
 	for _, i := range s.access.issuers.Status() {
 		out.Issuers = append(out.Issuers, metrics.Issuer{Name: i.Name, Keys: i.Keys, Up: i.Keys > 0 && i.Trouble == ""})
 	}
+	if caps := s.caps.Load(); caps != nil {
+		out.Caps = *caps
+	}
 	if s.history != nil {
 		out.History = new(metrics.History(s.history.Status()))
 	}
@@ -39,6 +42,9 @@ func (s *Server) status() metrics.Status {
 	out.Writing = s.replica.Writing()
 	for _, m := range s.replica.Followed() {
 		out.Members = append(out.Members, metrics.Member(m))
+	}
+	for id, isReachable := range s.replica.Reachable() {
+		out.Peers = append(out.Peers, metrics.Peer{ID: id, IsReachable: isReachable})
 	}
 	return out
 }

@@ -3,6 +3,8 @@ package server_test
 import (
 	"encoding/json"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,6 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/jwttest"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -55,12 +58,20 @@ func scrapeAllMetrics(t *testing.T) string {
 	for until := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		clock.Advance(server.PollInterval)
 		if text, _ := r.Scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
-			return text
+			return text + scrapeIncidentMetrics()
 		}
 		if time.Now().After(until) {
 			t.Fatal("there is no snapshot")
 		}
 	}
+}
+
+// scrapeIncidentMetrics returns the metrics that need several members, or a principal at its cap.
+func scrapeIncidentMetrics() string {
+	status := func() metrics.Status { return metrics.Status{Peers: []metrics.Peer{{}}, Caps: []metrics.Cap{{}}} }
+	w := httptest.NewRecorder()
+	metrics.New(metrics.Config{Status: status}).Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?distlock_(peer|cap)_.*\n`).FindAllString(w.Body.String(), -1), "")
 }
 
 // parseSeries returns the label values of each metric in a scrape. A histogram appears under its

@@ -39,6 +39,9 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.access.issuers != nil {
 		readers.Go(func() { s.access.issuers.Run(loop) })
 	}
+	if s.access.policy.Load() != nil {
+		readers.Go(func() { s.pollCaps(loop) })
+	}
 	if s.replica != nil {
 		readers.Go(func() { s.pollDataDir(loop) })
 		readers.Go(func() { s.pollSettings(stopping) })

@@ -53,10 +53,11 @@ type Server struct {
 	groups      *lease.Groups      // nil without MetricsGroups
 	groupScans  singleflight.Group // merges concurrent calls of groupStatus
 	http        httpPort
-	httpErr     error                        // why the optional HTTP port could not be opened
-	metricsPort httpPort                     // serves only metrics and health checks
-	readyChecks singleflight.Group           // merges concurrent readiness checks
-	data        atomic.Pointer[metrics.Data] // the latest result of pollDataDir
+	httpErr     error                         // why the optional HTTP port could not be opened
+	metricsPort httpPort                      // serves only metrics and health checks
+	readyChecks singleflight.Group            // merges concurrent readiness checks
+	data        atomic.Pointer[metrics.Data]  // the latest result of pollDataDir
+	caps        atomic.Pointer[[]metrics.Cap] // the latest result of pollCaps
 	draining    atomic.Bool
 }
 

@@ -57,6 +57,7 @@ const (
 	kindAtLeast            // a minimum hold time, which precedes its Acquire and any kindAtMost
 	kindAbandonUnused
 	kindRevokeLeaseReason // a RevokeLease with a reason
+	kindOutcome           // an outcome, which precedes its Release or HandOver
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -125,6 +126,32 @@ func (d *decoder) acquireAtLeast() Command {
 	}
 	c.AtLeast = atLeast
 	return c
+}
+
+// outcome writes the prefix of a Release or HandOver.
+func (e *encoder) outcome(o *WorkOutcome) {
+	if o != nil {
+		e.byte(kindOutcome)
+		e.bools(o.Succeeded)
+		e.string(o.Detail)
+	}
+}
+
+// releaseWithOutcome reads an outcome and the Release or HandOver that follows it.
+func (d *decoder) releaseWithOutcome() Command {
+	outcome := &WorkOutcome{Succeeded: d.below(2) == 1, Detail: d.string()}
+	switch kind := d.byte(); kind {
+	case kindRelease, kindReleaseRequest:
+		c := d.commandBody(kind).(*Release)
+		c.Outcome = outcome
+		return c
+	case kindHandOver:
+		c := d.commandBody(kind).(*HandOver)
+		c.Outcome = outcome
+		return c
+	}
+	d.fail("outcome on a command that takes none")
+	return nil
 }
 
 // DecodeBatch is the reverse of AppendBatch. The result shares no memory with
@@ -244,6 +271,7 @@ func (e *encoder) command(c Command) {
 		e.uint(uint64(c.Lease))
 		e.uint(uint64(c.Request))
 	case *HandOver:
+		e.outcome(c.Outcome)
 		e.byte(kindHandOver)
 		e.uint(uint64(c.Lease))
 		e.string(c.Name)
@@ -276,6 +304,7 @@ func (e *encoder) command(c Command) {
 		e.uint(uint64(c.Token))
 		e.uint(c.Term)
 	case *Release:
+		e.outcome(c.Outcome)
 		if c.Request != 0 {
 			e.byte(kindReleaseRequest)
 		} else {
@@ -389,6 +418,8 @@ func (d *decoder) commandBody(kind byte) Command {
 		return c
 	case kindAtLeast:
 		return d.acquireAtLeast()
+	case kindOutcome:
+		return d.releaseWithOutcome()
 	case kindExpireHold:
 		return &ExpireHold{Token: fence.Token(d.uint()), Term: d.uint()}
 	case kindClear:

@@ -185,6 +185,14 @@ type Release struct {
 	// Request is the grant's request ID, or 0. It requires Lease. With it, a retry gets the
 	// correct result even after the release has been forgotten. (Level 2.)
 	Request RequestID
+	// Outcome is passed on in the event, and is not stored. It is nil for none. (Level 13.)
+	Outcome *WorkOutcome
+}
+
+// WorkOutcome says how the work under a hold ended, according to its holder. It must not be modified.
+type WorkOutcome struct {
+	Succeeded bool
+	Detail    string
 }
 
 // HandOver is a Release that atomically grants the lock to a waiter of lease To, ahead of the

@@ -152,7 +152,7 @@ func (m *Machine) handOver(c *HandOver) Result {
 		}
 		r := m.checkHandOver(a, w)
 		if r == nil {
-			m.end(l, a, c.Lease == 0)
+			m.endReleased(l, a, c.Lease == 0, c.Outcome)
 			m.grantWaiter(w)
 			m.events[len(m.events)-1].HandedBy = a.token
 			n := m.note(m.LastToken())

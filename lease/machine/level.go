@@ -31,6 +31,7 @@ const (
 	LevelHoldLimits    Level = featurelevel.HoldLimits
 	levelSlotLists     Level = featurelevel.SlotLists
 	LevelUnused        Level = featurelevel.Unused
+	LevelOutcomes      Level = featurelevel.Outcomes
 	LevelBreakReasons  Level = featurelevel.BreakReasons
 	LevelMinHolds      Level = featurelevel.MinHolds
 	LevelLastReleases  Level = featurelevel.LastReleases
@@ -51,7 +52,9 @@ func (l Level) Supports(c Command) bool {
 	case *Acquire:
 		return l >= c.level()
 	case *Release:
-		return c.Request == 0 || l >= LevelBounds
+		return (c.Request == 0 || l >= LevelBounds) && l.supportsOutcome(c)
+	case *HandOver:
+		return l >= LevelRecalls && l.supportsOutcome(&c.Release)
 	case *ForceRelease:
 		return c.Reason == "" || l >= LevelBreakReasons
 	case *RevokeLease:
@@ -64,7 +67,7 @@ func (l Level) Supports(c Command) bool {
 		return l >= LevelMarks && (len(c.Holds) == 0 || l >= LevelHoldLimits)
 	case *Clear:
 		return l >= LevelMarks
-	case *Recall, *EndRecall, *HandOver, *SetMetadata:
+	case *Recall, *EndRecall, *SetMetadata:
 		return l >= LevelRecalls
 	case *Grace:
 		return l >= levelGrace
@@ -93,7 +96,9 @@ func unsupported(c Command) Result {
 	case *Acquire:
 		return invalid(cmp.Or(c.invalidField(), "level"), c.Lease)
 	case *Release:
-		return invalid("request_id", c.Lease)
+		if c.Outcome == nil {
+			return invalid("request_id", c.Lease)
+		}
 	}
 	return invalid("level", 0)
 }
@@ -503,4 +508,16 @@ func (l Level) decodeGrant(d *decoder, delay *Delay) {
 	case own:
 		d.fail("invalid grant of a minimum hold time")
 	}
+}
+
+// Level 13. Below it the end of a hold has no outcome.
+
+func (l Level) supportsOutcome(c *Release) bool { return c.Outcome == nil || l >= LevelOutcomes }
+
+// outcomeOfAbandon returns the outcome of a hold that an Abandon has ended.
+func (l Level) outcomeOfAbandon(c *Abandon) *WorkOutcome {
+	if !c.Unused || l < LevelOutcomes {
+		return nil
+	}
+	return &WorkOutcome{Detail: "not started"}
 }

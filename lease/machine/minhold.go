@@ -135,7 +135,7 @@ func (m *Machine) abandonOne(c *Abandon) Result {
 	first := len(m.events)
 	result := m.abandon(c.Lease, []RequestID{c.Request}, false)
 	if first < len(m.events) && m.events[first].Kind == EventHoldEnded {
-		m.events[first].Unused = c.Unused
+		m.events[first].Unused, m.events[first].Outcome = c.Unused, m.level.outcomeOfAbandon(c)
 	}
 	return result
 }

@@ -109,6 +109,32 @@ func (m *state) EachAcquisition(fn func(names []string, granted bool, since int6
 	m.eachAcquisition(func(a *acquisition) bool { return fn(a.names(), a.token != 0, a.since) })
 }
 
+// EachUsage calls fn for every lease, with the number of its waiting requests.
+func (m *state) EachUsage(fn func(principal, owner string, waiters int)) {
+	m.eachLease(func(_ LeaseID, l *lease) bool {
+		waiters := 0
+		m.eachOfLease(l, func(a *acquisition) bool {
+			if a.token == 0 {
+				waiters++
+			}
+			return true
+		})
+		fn(l.principal(), l.owner(), waiters)
+		return true
+	})
+}
+
+// HasLock reports whether a lock is held, waited for, delayed or declared.
+func (m *state) HasLock(name string) bool { return m.lock(name) != nil }
+
+// OwnerOf returns the owner of a principal's live lease, or "" for any other lease.
+func (m *state) OwnerOf(id LeaseID, principal string) string {
+	if l := m.lease(id); l != nil && l.principal() == principal {
+		return l.owner()
+	}
+	return ""
+}
+
 // EachDelay calls fn for every lock-delay that has not ended.
 func (m *state) EachDelay(fn func(name string, d Delay) bool) {
 	m.delays.Scan(func(d delayEntry) bool { return fn(d.name, d.Delay) })

@@ -137,11 +137,21 @@ func (m *Machine) release(c *Release) Result {
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}
 	if a != nil {
-		m.end(l, a, c.Lease == 0 && m.level.releaseByTokenIsLoss(l))
+		m.endReleased(l, a, c.Lease == 0 && m.level.releaseByTokenIsLoss(l), c.Outcome)
 		m.settle()
 		return Result{}
 	}
 	return m.releaseEnded(c, l)
+}
+
+// endReleased is end for a release. A release that breaks the hold does not speak for its holder, so
+// its outcome is dropped.
+func (m *Machine) endReleased(l *lease, a *acquisition, byToken bool, outcome *WorkOutcome) {
+	first := len(m.events)
+	m.end(l, a, byToken)
+	if e := &m.events[first]; e.Cause == EndReleased {
+		e.Outcome = outcome
+	}
 }
 
 // releaseEnded returns the result of releasing a hold that has already ended. It succeeds if

@@ -337,11 +337,12 @@ type Event struct {
 	Token     fence.Token
 	Locks     []HeldLock
 	By        string
-	Reason    string    // the reason for a break or revocation
-	TTL       Duration  // EventLeaseGranted
-	Delay     *Delay    // EventDelayStarted, EventDelayEnded
-	Recall    *Recalled // EventRecalled, and an end that the holder sees as EndRecalled
-	Options   *Options  // EventGranted; nil for most holds
+	Reason    string       // the reason for a break or revocation
+	TTL       Duration     // EventLeaseGranted
+	Delay     *Delay       // EventDelayStarted, EventDelayEnded
+	Recall    *Recalled    // EventRecalled, and an end that the holder sees as EndRecalled
+	Options   *Options     // EventGranted; nil for most holds
+	Outcome   *WorkOutcome // EventHoldEnded by a release; nil if it reported none
 	Stamp     int64
 	Since     int64       // EventHoldEnded: the stamp of the grant; EventGranted with Waited: that of its EventQueued
 	Principal string      // the lease's principal

@@ -142,7 +142,7 @@ func AppendOperation(b []byte, op *pb.Operation) ([]byte, error) {
 			return nest(nest(appendAcquire(b, r), inner, 2), at, 1), nil
 		}
 	case *pb.Operation_Release:
-		if r := call.Release; validUTF8(r.GetName()) {
+		if r := call.Release; r.GetOutcome() == nil && validUTF8(r.GetName()) {
 			b = appendUint(b, 1, r.GetToken())
 			b = appendUint(b, 2, r.GetLeaseId())
 			b = appendString(b, 3, r.GetName())

@@ -25,6 +25,16 @@ groups:
           description: The cluster continues without it, but will stop if further failures leave it without a majority.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberdown
 
+      # A member that does not respond to the leader has the alert above instead.
+      - alert: DistlockMemberUnreachable
+        expr: (distlock_peer_reachable == 0 unless on (job, member) distlock_member_up == 0) and on (job) distlock_leader == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.instance }} cannot reach member {{ $labels.member }} of {{ $labels.job }}'
+          description: A member that cannot reach the leader rejects HTTP clients, and a failover may not work. Run distlock doctor.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberunreachable
+
       - alert: DistlockMemberBehind
         expr: distlock_member_lag_entries > 500
         for: 10m
@@ -119,6 +129,15 @@ groups:
           description: '{{ $value | humanizePercentage }} of the limit is in use. Requests over the limit are rejected.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocklimitnear
 
+      - alert: DistlockCapReached
+        expr: distlock_cap_reached
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.principal }} has reached its {{ $labels.cap }} in {{ $labels.job }}'
+          description: 'Requests of all clients with that principal are being refused. Among its owners, {{ $labels.owners }}.'
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcapreached
+
       - alert: DistlockLocksExpire
         expr: |
           sum by (job) (increase(distlock_lost_total{what="hold",cause="expired"}[15m])) > 20
@@ -200,6 +219,18 @@ groups:
           summary: '{{ $labels.group }} in {{ $labels.job }} has not run for at least {{ $value | humanizeDuration }}'
           description: No lock of this group has been released cleanly in that time. The job has not started, is still running, or lost its lock.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobnotrun
+
+      # This needs outcomes, which distlock run reports. The last clause leaves a job that does not run to the alert above.
+      - alert: DistlockJobFails
+        expr: |
+          time() - max by (job, group) (max_over_time(distlock_group_last_success_timestamp_seconds{group!="other"}[2d])) > 26 * 3600
+          and sum by (job, group) (increase(distlock_group_outcomes_total{outcome="failed"}[26h])) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} is failing'
+          description: The job has reported a failure, and no success in the last 26 hours.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobfails
 
       # Only the leader counts, because a disconnected member does not see the hold end. The window bridges an election.
       - alert: DistlockJobRunsLong

@@ -83,3 +83,19 @@ tests:
               summary: flaky in locks keeps losing its locks
               description: 3 holds ended without a release in six hours, which is more than 5% of the holds that ended.
               runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockgrouploseslocks
+
+  - name: a job runs but has stopped succeeding
+    interval: 10m
+    input_series:
+      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="failing"}', values: '0x5 3600x300'}
+      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="failing",outcome="failed"}', values: '0x150 1x155'}
+      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="retried"}', values: '0x5 3600x145 93600x150'}
+      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="retried",outcome="failed"}', values: '0x150 1x155'}
+      # Its clients report no outcomes.
+      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="silent"}', values: '0x305'}
+      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="silent",outcome="failed"}', values: '0x305'}
+    promql_expr_test:
+      - expr: &failing 'group by (group) (ALERTS{alertname="DistlockJobFails",alertstate="firing"})'
+        eval_time: 26h30m
+        exp_samples: []
+      - {expr: *failing, eval_time: 28h, exp_samples: [{labels: '{group="failing"}', value: 1}]}

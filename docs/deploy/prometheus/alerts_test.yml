@@ -84,3 +84,36 @@ tests:
       - {series: 'distlock_disk_free_bytes{job="locks",instance="a"}', values: '30e9-20e6x1000'}
     promql_expr_test:
       - {expr: *firing, eval_time: 7h, exp_samples: [{labels: '{alertname="DistlockDiskFull",job="locks"}', value: 1}]}
+
+  - name: a follower cannot reach the leader, and another member is down
+    interval: 15s
+    input_series:
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
+      - {series: 'distlock_member_up{job="locks",instance="a",member="n1"}', values: '1x20'}
+      - {series: 'distlock_member_up{job="locks",instance="a",member="n3"}', values: '0x20'}
+      - {series: 'distlock_peer_reachable{job="locks",instance="b",member="n1"}', values: '0x20'}
+      - {series: 'distlock_peer_reachable{job="locks",instance="b",member="n3"}', values: '0x20'}
+      - {series: 'distlock_peer_reachable{job="locks",instance="a",member="n2"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: DistlockMemberUnreachable
+        exp_alerts:
+          - exp_labels: {severity: page, job: locks, instance: b, member: n1}
+            exp_annotations:
+              summary: b cannot reach member n1 of locks
+              description: A member that cannot reach the leader rejects HTTP clients, and a failover may not work. Run distlock doctor.
+              runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockmemberunreachable
+
+  - name: a principal is at its cap
+    interval: 15s
+    input_series:
+      - {series: 'distlock_cap_reached{job="locks",instance="a",principal="token:batch",cap="max-leases",owners="leaky has 5"}', values: '5x20'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: DistlockCapReached
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: locks, instance: a, principal: 'token:batch', cap: max-leases, owners: leaky has 5}
+            exp_annotations:
+              summary: token:batch has reached its max-leases in locks
+              description: Requests of all clients with that principal are being refused. Among its owners, leaky has 5.
+              runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcapreached

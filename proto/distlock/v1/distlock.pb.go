@@ -319,7 +319,7 @@ func (x Party_Renewal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Party_Renewal.Descriptor instead.
 func (Party_Renewal) EnumDescriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type Event_Kind int32
@@ -396,7 +396,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32, 0}
 }
 
 type AcquireRequest struct {
@@ -848,7 +848,10 @@ type ReleaseRequest struct {
 	// queue and without the locks ever being free. The waiter must have a call waiting
 	// for the grant. If the grant fails (NOT_WAITING, LOCK_HELD, DEADLOCK), nothing is
 	// released.
-	ToLeaseId     uint64 `protobuf:"varint,5,opt,name=to_lease_id,json=toLeaseId,proto3" json:"to_lease_id,omitempty"`
+	ToLeaseId uint64 `protobuf:"varint,5,opt,name=to_lease_id,json=toLeaseId,proto3" json:"to_lease_id,omitempty"`
+	// How the work under the hold ended. Optional. Below feature level 13, the release
+	// takes effect without it.
+	Outcome       *Outcome `protobuf:"bytes,6,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -918,6 +921,13 @@ func (x *ReleaseRequest) GetToLeaseId() uint64 {
 	return 0
 }
 
+func (x *ReleaseRequest) GetOutcome() *Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
 type ReleaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -954,6 +964,60 @@ func (*ReleaseResponse) Descriptor() ([]byte, []int) {
 	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{5}
 }
 
+// Outcome says how the work under a hold ended, according to its holder.
+type Outcome struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Succeeded bool                   `protobuf:"varint,1,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	// Free text, such as "exit 9". At most 256 bytes.
+	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Outcome) Reset() {
+	*x = Outcome{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Outcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Outcome) ProtoMessage() {}
+
+func (x *Outcome) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
+func (*Outcome) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Outcome) GetSucceeded() bool {
+	if x != nil {
+		return x.Succeeded
+	}
+	return false
+}
+
+func (x *Outcome) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 type SetMetadataRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The hold's lease; 0 matches any lease.
@@ -975,7 +1039,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[6]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1051,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[6]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1064,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{6}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SetMetadataRequest) GetLeaseId() uint64 {
@@ -1048,7 +1112,7 @@ type SetMetadataResponse struct {
 
 func (x *SetMetadataResponse) Reset() {
 	*x = SetMetadataResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[7]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1124,7 @@ func (x *SetMetadataResponse) String() string {
 func (*SetMetadataResponse) ProtoMessage() {}
 
 func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[7]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1137,7 @@ func (x *SetMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataResponse.ProtoReflect.Descriptor instead.
 func (*SetMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{7}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetMetadataResponse) GetRevision() uint64 {
@@ -1102,7 +1166,7 @@ type RecallRequest struct {
 
 func (x *RecallRequest) Reset() {
 	*x = RecallRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[8]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1178,7 @@ func (x *RecallRequest) String() string {
 func (*RecallRequest) ProtoMessage() {}
 
 func (x *RecallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[8]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1191,7 @@ func (x *RecallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallRequest.ProtoReflect.Descriptor instead.
 func (*RecallRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{8}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecallRequest) GetName() string {
@@ -1180,7 +1244,7 @@ type RecallResponse struct {
 
 func (x *RecallResponse) Reset() {
 	*x = RecallResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[9]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1256,7 @@ func (x *RecallResponse) String() string {
 func (*RecallResponse) ProtoMessage() {}
 
 func (x *RecallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[9]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1269,7 @@ func (x *RecallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallResponse.ProtoReflect.Descriptor instead.
 func (*RecallResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{9}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{10}
 }
 
 // Recall asks a holder to release all the locks that it holds under a token.
@@ -1236,7 +1300,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[10]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1312,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[10]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1325,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{10}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Recall) GetToken() uint64 {
@@ -1347,7 +1411,7 @@ type AbandonRequest struct {
 
 func (x *AbandonRequest) Reset() {
 	*x = AbandonRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[11]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1359,7 +1423,7 @@ func (x *AbandonRequest) String() string {
 func (*AbandonRequest) ProtoMessage() {}
 
 func (x *AbandonRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[11]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1372,7 +1436,7 @@ func (x *AbandonRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonRequest.ProtoReflect.Descriptor instead.
 func (*AbandonRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{11}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AbandonRequest) GetRequestId() uint64 {
@@ -1418,7 +1482,7 @@ type AbandonResponse struct {
 
 func (x *AbandonResponse) Reset() {
 	*x = AbandonResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[12]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1494,7 @@ func (x *AbandonResponse) String() string {
 func (*AbandonResponse) ProtoMessage() {}
 
 func (x *AbandonResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[12]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1507,7 @@ func (x *AbandonResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonResponse.ProtoReflect.Descriptor instead.
 func (*AbandonResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{12}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{13}
 }
 
 type GetRequest struct {
@@ -1456,7 +1520,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[13]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1468,7 +1532,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[13]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1481,7 +1545,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{13}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetRequest) GetName() string {
@@ -1508,7 +1572,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[14]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1584,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[14]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1597,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{14}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetResponse) GetLock() *Lock {
@@ -1567,7 +1631,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[15]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1579,7 +1643,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[15]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1592,7 +1656,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{15}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListRequest) GetPrefix() string {
@@ -1650,7 +1714,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[16]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1726,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[16]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1739,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{16}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListResponse) GetLocks() []*Lock {
@@ -1721,13 +1785,15 @@ type Lock struct {
 	Grace bool `protobuf:"varint,12,opt,name=grace,proto3" json:"grace,omitempty"`
 	// What remains of the last grant's minimum hold time. delay_remaining is at least as long.
 	MinHoldRemaining *durationpb.Duration `protobuf:"bytes,13,opt,name=min_hold_remaining,json=minHoldRemaining,proto3" json:"min_hold_remaining,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Absent if the leader knows of no refused request for the lock.
+	Refusals      *Refusals `protobuf:"bytes,14,opt,name=refusals,proto3" json:"refusals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[17]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +1805,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[17]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +1818,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{17}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Lock) GetName() string {
@@ -1846,6 +1912,118 @@ func (x *Lock) GetMinHoldRemaining() *durationpb.Duration {
 	return nil
 }
 
+func (x *Lock) GetRefusals() *Refusals {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+// Refusals counts requests for locks or leases that were rejected, or whose wait timed out.
+// Only the leader keeps the counts, in limited memory, so they can start again at any time.
+type Refusals struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// When the first of them was refused.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// About how many were refused in the last minute.
+	LastMinute uint64 `protobuf:"varint,3,opt,name=last_minute,json=lastMinute,proto3" json:"last_minute,omitempty"`
+	// The time, reason, lock, owner and principal of the last one. A request for a lease has no lock.
+	LastAt        *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=last_at,json=lastAt,proto3" json:"last_at,omitempty"`
+	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	Owner         string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal     string                 `protobuf:"bytes,8,opt,name=principal,proto3" json:"principal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Refusals) Reset() {
+	*x = Refusals{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Refusals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Refusals) ProtoMessage() {}
+
+func (x *Refusals) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Refusals.ProtoReflect.Descriptor instead.
+func (*Refusals) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Refusals) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Refusals) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Refusals) GetLastMinute() uint64 {
+	if x != nil {
+		return x.LastMinute
+	}
+	return 0
+}
+
+func (x *Refusals) GetLastAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastAt
+	}
+	return nil
+}
+
+func (x *Refusals) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Refusals) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Refusals) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Refusals) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
 type Holder struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Token     uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -1880,7 +2058,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[18]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +2070,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[18]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2083,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{18}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Holder) GetToken() uint64 {
@@ -2047,7 +2225,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[19]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2237,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[19]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2250,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{19}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Waiter) GetLeaseId() uint64 {
@@ -2155,7 +2333,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2345,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[20]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2358,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{20}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExplainRequest) GetName() string {
@@ -2223,7 +2401,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2413,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[21]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2426,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{21}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExplainResponse) GetLock() *Lock {
@@ -2338,7 +2516,7 @@ type Party struct {
 
 func (x *Party) Reset() {
 	*x = Party{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2528,7 @@ func (x *Party) String() string {
 func (*Party) ProtoMessage() {}
 
 func (x *Party) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[22]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2541,7 @@ func (x *Party) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Party.ProtoReflect.Descriptor instead.
 func (*Party) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{22}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Party) GetName() string {
@@ -2503,7 +2681,7 @@ type Blocker struct {
 
 func (x *Blocker) Reset() {
 	*x = Blocker{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2693,7 @@ func (x *Blocker) String() string {
 func (*Blocker) ProtoMessage() {}
 
 func (x *Blocker) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[23]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2706,7 @@ func (x *Blocker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Blocker.ProtoReflect.Descriptor instead.
 func (*Blocker) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{23}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Blocker) GetName() string {
@@ -2604,7 +2782,7 @@ type CheckTokenRequest struct {
 
 func (x *CheckTokenRequest) Reset() {
 	*x = CheckTokenRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2616,7 +2794,7 @@ func (x *CheckTokenRequest) String() string {
 func (*CheckTokenRequest) ProtoMessage() {}
 
 func (x *CheckTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[24]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2807,7 @@ func (x *CheckTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTokenRequest.ProtoReflect.Descriptor instead.
 func (*CheckTokenRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{24}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CheckTokenRequest) GetName() string {
@@ -2664,7 +2842,7 @@ type CheckTokenResponse struct {
 
 func (x *CheckTokenResponse) Reset() {
 	*x = CheckTokenResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2854,7 @@ func (x *CheckTokenResponse) String() string {
 func (*CheckTokenResponse) ProtoMessage() {}
 
 func (x *CheckTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[25]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2867,7 @@ func (x *CheckTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckTokenResponse.ProtoReflect.Descriptor instead.
 func (*CheckTokenResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{25}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CheckTokenResponse) GetLive() bool {
@@ -2744,7 +2922,7 @@ type ForceReleaseRequest struct {
 
 func (x *ForceReleaseRequest) Reset() {
 	*x = ForceReleaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +2934,7 @@ func (x *ForceReleaseRequest) String() string {
 func (*ForceReleaseRequest) ProtoMessage() {}
 
 func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[26]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +2947,7 @@ func (x *ForceReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ForceReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{26}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ForceReleaseRequest) GetName() string {
@@ -2808,7 +2986,7 @@ type ForceReleaseResponse struct {
 
 func (x *ForceReleaseResponse) Reset() {
 	*x = ForceReleaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +2998,7 @@ func (x *ForceReleaseResponse) String() string {
 func (*ForceReleaseResponse) ProtoMessage() {}
 
 func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[27]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +3011,7 @@ func (x *ForceReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ForceReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{27}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
 }
 
 type WatchRequest struct {
@@ -2850,7 +3028,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2862,7 +3040,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[28]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2875,7 +3053,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{28}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WatchRequest) GetPrefix() string {
@@ -2905,7 +3083,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3095,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[29]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3108,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{29}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -2971,14 +3149,16 @@ type Event struct {
 	Within *durationpb.Duration `protobuf:"bytes,16,opt,name=within,proto3" json:"within,omitempty"`
 	// For a grant, the token of the hold that handed the lock over, ahead of earlier
 	// waiters; 0 if there was no handover.
-	HandedOverBy  uint64 `protobuf:"varint,17,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
+	HandedOverBy uint64 `protobuf:"varint,17,opt,name=handed_over_by,json=handedOverBy,proto3" json:"handed_over_by,omitempty"`
+	// For a released hold, the outcome that its holder reported, if any.
+	Outcome       *Outcome `protobuf:"bytes,18,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2990,7 +3170,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[30]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3003,7 +3183,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{30}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Event) GetRevision() uint64 {
@@ -3125,6 +3305,13 @@ func (x *Event) GetHandedOverBy() uint64 {
 	return 0
 }
 
+func (x *Event) GetOutcome() *Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
 type HistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Selects one lock. If it is empty, prefix selects the locks.
@@ -3148,7 +3335,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3347,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[31]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3360,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{31}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HistoryRequest) GetName() string {
@@ -3254,7 +3441,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3266,7 +3453,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[32]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3279,7 +3466,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{32}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HistoryResponse) GetEntries() []*HistoryEntry {
@@ -3357,7 +3544,7 @@ type HistoryClosedPeriod struct {
 
 func (x *HistoryClosedPeriod) Reset() {
 	*x = HistoryClosedPeriod{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3369,7 +3556,7 @@ func (x *HistoryClosedPeriod) String() string {
 func (*HistoryClosedPeriod) ProtoMessage() {}
 
 func (x *HistoryClosedPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[33]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3382,7 +3569,7 @@ func (x *HistoryClosedPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryClosedPeriod.ProtoReflect.Descriptor instead.
 func (*HistoryClosedPeriod) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{33}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HistoryClosedPeriod) GetName() string {
@@ -3518,14 +3705,16 @@ type HistoryEntry struct {
 	// The hold's slots on this lock; see HeldLock.
 	Slots []uint32 `protobuf:"varint,19,rep,packed,name=slots,proto3" json:"slots,omitempty"`
 	// The hold's latest recall, however the hold ended. Absent if it was not recalled.
-	Recall        *HistoryRecall `protobuf:"bytes,20,opt,name=recall,proto3" json:"recall,omitempty"`
+	Recall *HistoryRecall `protobuf:"bytes,20,opt,name=recall,proto3" json:"recall,omitempty"`
+	// The outcome that its holder reported with the release, if any.
+	Outcome       *Outcome `protobuf:"bytes,21,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3537,7 +3726,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[34]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3550,7 +3739,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{34}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HistoryEntry) GetName() string {
@@ -3693,6 +3882,13 @@ func (x *HistoryEntry) GetRecall() *HistoryRecall {
 	return nil
 }
 
+func (x *HistoryEntry) GetOutcome() *Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
 // HistoryRecall describes a request to release a hold.
 type HistoryRecall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3708,7 +3904,7 @@ type HistoryRecall struct {
 
 func (x *HistoryRecall) Reset() {
 	*x = HistoryRecall{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3720,7 +3916,7 @@ func (x *HistoryRecall) String() string {
 func (*HistoryRecall) ProtoMessage() {}
 
 func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[35]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3733,7 +3929,7 @@ func (x *HistoryRecall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRecall.ProtoReflect.Descriptor instead.
 func (*HistoryRecall) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{35}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *HistoryRecall) GetAt() *timestamppb.Timestamp {
@@ -3775,7 +3971,7 @@ type HistoryHolder struct {
 
 func (x *HistoryHolder) Reset() {
 	*x = HistoryHolder{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3787,7 +3983,7 @@ func (x *HistoryHolder) String() string {
 func (*HistoryHolder) ProtoMessage() {}
 
 func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[36]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3800,7 +3996,7 @@ func (x *HistoryHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryHolder.ProtoReflect.Descriptor instead.
 func (*HistoryHolder) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{36}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HistoryHolder) GetToken() uint64 {
@@ -3842,7 +4038,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +4050,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[37]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +4063,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{37}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HistoryGap) GetSince() *timestamppb.Timestamp {
@@ -3911,7 +4107,7 @@ type GrantRequest struct {
 
 func (x *GrantRequest) Reset() {
 	*x = GrantRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +4119,7 @@ func (x *GrantRequest) String() string {
 func (*GrantRequest) ProtoMessage() {}
 
 func (x *GrantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[38]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4132,7 @@ func (x *GrantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRequest.ProtoReflect.Descriptor instead.
 func (*GrantRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{38}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GrantRequest) GetTtl() *durationpb.Duration {
@@ -3977,7 +4173,7 @@ type GrantResponse struct {
 
 func (x *GrantResponse) Reset() {
 	*x = GrantResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4185,7 @@ func (x *GrantResponse) String() string {
 func (*GrantResponse) ProtoMessage() {}
 
 func (x *GrantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[39]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4198,7 @@ func (x *GrantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantResponse.ProtoReflect.Descriptor instead.
 func (*GrantResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{39}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GrantResponse) GetLeaseId() uint64 {
@@ -4038,7 +4234,7 @@ type KeepAliveRequest struct {
 
 func (x *KeepAliveRequest) Reset() {
 	*x = KeepAliveRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4246,7 @@ func (x *KeepAliveRequest) String() string {
 func (*KeepAliveRequest) ProtoMessage() {}
 
 func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[40]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4259,7 @@ func (x *KeepAliveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveRequest.ProtoReflect.Descriptor instead.
 func (*KeepAliveRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{40}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *KeepAliveRequest) GetLeaseIds() []uint64 {
@@ -4102,7 +4298,7 @@ type KeepAliveResponse struct {
 
 func (x *KeepAliveResponse) Reset() {
 	*x = KeepAliveResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4114,7 +4310,7 @@ func (x *KeepAliveResponse) String() string {
 func (*KeepAliveResponse) ProtoMessage() {}
 
 func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[41]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4127,7 +4323,7 @@ func (x *KeepAliveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *KeepAliveResponse) GetResults() []*KeepAliveResponse_Result {
@@ -4170,7 +4366,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4378,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[42]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4391,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{42}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Loss) GetLeaseId() uint64 {
@@ -4258,7 +4454,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4466,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[43]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4479,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RevokeRequest) GetLeaseId() uint64 {
@@ -4322,7 +4518,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4334,7 +4530,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[44]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4347,7 +4543,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{44}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
 }
 
 type GetLeaseRequest struct {
@@ -4360,7 +4556,7 @@ type GetLeaseRequest struct {
 
 func (x *GetLeaseRequest) Reset() {
 	*x = GetLeaseRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4568,7 @@ func (x *GetLeaseRequest) String() string {
 func (*GetLeaseRequest) ProtoMessage() {}
 
 func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[45]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4581,7 @@ func (x *GetLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseRequest.ProtoReflect.Descriptor instead.
 func (*GetLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{45}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetLeaseRequest) GetLeaseId() uint64 {
@@ -4411,7 +4607,7 @@ type GetLeaseResponse struct {
 
 func (x *GetLeaseResponse) Reset() {
 	*x = GetLeaseResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4423,7 +4619,7 @@ func (x *GetLeaseResponse) String() string {
 func (*GetLeaseResponse) ProtoMessage() {}
 
 func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[46]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,7 +4632,7 @@ func (x *GetLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLeaseResponse.ProtoReflect.Descriptor instead.
 func (*GetLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{46}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetLeaseResponse) GetLease() *Lease {
@@ -4457,7 +4653,7 @@ type ListLeasesRequest struct {
 
 func (x *ListLeasesRequest) Reset() {
 	*x = ListLeasesRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4469,7 +4665,7 @@ func (x *ListLeasesRequest) String() string {
 func (*ListLeasesRequest) ProtoMessage() {}
 
 func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[47]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4482,7 +4678,7 @@ func (x *ListLeasesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeasesRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{47}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListLeasesRequest) GetPageSize() int32 {
@@ -4516,7 +4712,7 @@ type ListLeasesResponse struct {
 
 func (x *ListLeasesResponse) Reset() {
 	*x = ListLeasesResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4724,7 @@ func (x *ListLeasesResponse) String() string {
 func (*ListLeasesResponse) ProtoMessage() {}
 
 func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[48]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4737,7 @@ func (x *ListLeasesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeasesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeasesResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{48}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListLeasesResponse) GetLeases() []*Lease {
@@ -4581,7 +4777,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +4789,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[49]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +4802,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{49}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Lease) GetLeaseId() uint64 {
@@ -4728,7 +4924,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +4936,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[50]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +4949,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{50}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Problem) GetReason() string {
@@ -4904,7 +5100,7 @@ type Obstacle struct {
 
 func (x *Obstacle) Reset() {
 	*x = Obstacle{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4916,7 +5112,7 @@ func (x *Obstacle) String() string {
 func (*Obstacle) ProtoMessage() {}
 
 func (x *Obstacle) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[51]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4929,7 +5125,7 @@ func (x *Obstacle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
 func (*Obstacle) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{51}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Obstacle) GetName() string {
@@ -5006,7 +5202,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5214,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[52]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5227,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{52}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Link) GetActor() string {
@@ -5063,7 +5259,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5075,7 +5271,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[53]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5088,7 +5284,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{53}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
 }
 
 type StatusResponse struct {
@@ -5123,7 +5319,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5135,7 +5331,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[54]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5148,7 +5344,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{54}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *StatusResponse) GetVersion() string {
@@ -5291,7 +5487,7 @@ type SettingsComparison struct {
 
 func (x *SettingsComparison) Reset() {
 	*x = SettingsComparison{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5499,7 @@ func (x *SettingsComparison) String() string {
 func (*SettingsComparison) ProtoMessage() {}
 
 func (x *SettingsComparison) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[55]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5512,7 @@ func (x *SettingsComparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsComparison.ProtoReflect.Descriptor instead.
 func (*SettingsComparison) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{55}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SettingsComparison) GetCompared() []string {
@@ -5346,7 +5542,7 @@ type SettingDifference struct {
 
 func (x *SettingDifference) Reset() {
 	*x = SettingDifference{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5358,7 +5554,7 @@ func (x *SettingDifference) String() string {
 func (*SettingDifference) ProtoMessage() {}
 
 func (x *SettingDifference) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[56]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5371,7 +5567,7 @@ func (x *SettingDifference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingDifference.ProtoReflect.Descriptor instead.
 func (*SettingDifference) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{56}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SettingDifference) GetName() string {
@@ -5401,7 +5597,7 @@ type SettingVariant struct {
 
 func (x *SettingVariant) Reset() {
 	*x = SettingVariant{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5609,7 @@ func (x *SettingVariant) String() string {
 func (*SettingVariant) ProtoMessage() {}
 
 func (x *SettingVariant) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[57]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5622,7 @@ func (x *SettingVariant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingVariant.ProtoReflect.Descriptor instead.
 func (*SettingVariant) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{57}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SettingVariant) GetMembers() []string {
@@ -5460,7 +5656,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5472,7 +5668,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[58]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5485,7 +5681,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{58}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HistoryStatus) GetSince() *timestamppb.Timestamp {
@@ -5530,7 +5726,7 @@ type Term struct {
 
 func (x *Term) Reset() {
 	*x = Term{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5738,7 @@ func (x *Term) String() string {
 func (*Term) ProtoMessage() {}
 
 func (x *Term) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[59]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5751,7 @@ func (x *Term) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Term.ProtoReflect.Descriptor instead.
 func (*Term) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{59}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Term) GetTerm() uint64 {
@@ -5598,7 +5794,7 @@ type Restored struct {
 
 func (x *Restored) Reset() {
 	*x = Restored{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5610,7 +5806,7 @@ func (x *Restored) String() string {
 func (*Restored) ProtoMessage() {}
 
 func (x *Restored) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[60]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5623,7 +5819,7 @@ func (x *Restored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restored.ProtoReflect.Descriptor instead.
 func (*Restored) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{60}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Restored) GetAt() *timestamppb.Timestamp {
@@ -5680,14 +5876,16 @@ type Member struct {
 	Policy string `protobuf:"bytes,10,opt,name=policy,proto3" json:"policy,omitempty"`
 	// How long the latest sync of the member's disk took, or how long the one in progress
 	// has taken if that is longer. Absent if the member does not respond or report it.
-	SyncTime      *durationpb.Duration `protobuf:"bytes,11,opt,name=sync_time,json=syncTime,proto3" json:"sync_time,omitempty"`
+	SyncTime *durationpb.Duration `protobuf:"bytes,11,opt,name=sync_time,json=syncTime,proto3" json:"sync_time,omitempty"`
+	// Why the responding node cannot reach the member's peer port; empty if it can.
+	Trouble       string `protobuf:"bytes,12,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +5897,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[61]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +5910,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{61}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Member) GetId() string {
@@ -5792,6 +5990,13 @@ func (x *Member) GetSyncTime() *durationpb.Duration {
 	return nil
 }
 
+func (x *Member) GetTrouble() string {
+	if x != nil {
+		return x.Trouble
+	}
+	return ""
+}
+
 type HealthRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log index at which to report the digest; 0 means the node's latest entry.
@@ -5802,7 +6007,7 @@ type HealthRequest struct {
 
 func (x *HealthRequest) Reset() {
 	*x = HealthRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +6019,7 @@ func (x *HealthRequest) String() string {
 func (*HealthRequest) ProtoMessage() {}
 
 func (x *HealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[62]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +6032,7 @@ func (x *HealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthRequest.ProtoReflect.Descriptor instead.
 func (*HealthRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{62}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *HealthRequest) GetDigestIndex() uint64 {
@@ -5853,15 +6058,22 @@ type HealthResponse struct {
 	Disk         *Disk          `protobuf:"bytes,7,opt,name=disk,proto3" json:"disk,omitempty"`
 	Certificates []*Certificate `protobuf:"bytes,8,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	// Why the disk is currently not writable, as reported by /readyz; empty if it is.
-	DiskTrouble   string    `protobuf:"bytes,9,opt,name=disk_trouble,json=diskTrouble,proto3" json:"disk_trouble,omitempty"`
-	Issuers       []*Issuer `protobuf:"bytes,10,rep,name=issuers,proto3" json:"issuers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DiskTrouble string    `protobuf:"bytes,9,opt,name=disk_trouble,json=diskTrouble,proto3" json:"disk_trouble,omitempty"`
+	Issuers     []*Issuer `protobuf:"bytes,10,rep,name=issuers,proto3" json:"issuers,omitempty"`
+	// Up to 16 principals that have reached a cap of the policy. Only the leader reports them.
+	Caps []*CapReached `protobuf:"bytes,11,rep,name=caps,proto3" json:"caps,omitempty"`
+	// The 16 locks with the most refusals in the last minute, and then the latest ones. Locks that
+	// the caller may not read are omitted.
+	RefusedLocks []*Refusals `protobuf:"bytes,12,rep,name=refused_locks,json=refusedLocks,proto3" json:"refused_locks,omitempty"`
+	// Likewise, with an entry for each principal and reason, except for locks that were not free.
+	RefusedPrincipals []*Refusals `protobuf:"bytes,13,rep,name=refused_principals,json=refusedPrincipals,proto3" json:"refused_principals,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *HealthResponse) Reset() {
 	*x = HealthResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5873,7 +6085,7 @@ func (x *HealthResponse) String() string {
 func (*HealthResponse) ProtoMessage() {}
 
 func (x *HealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[63]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5886,7 +6098,7 @@ func (x *HealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthResponse.ProtoReflect.Descriptor instead.
 func (*HealthResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{63}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *HealthResponse) GetNodeId() string {
@@ -5959,6 +6171,169 @@ func (x *HealthResponse) GetIssuers() []*Issuer {
 	return nil
 }
 
+func (x *HealthResponse) GetCaps() []*CapReached {
+	if x != nil {
+		return x.Caps
+	}
+	return nil
+}
+
+func (x *HealthResponse) GetRefusedLocks() []*Refusals {
+	if x != nil {
+		return x.RefusedLocks
+	}
+	return nil
+}
+
+func (x *HealthResponse) GetRefusedPrincipals() []*Refusals {
+	if x != nil {
+		return x.RefusedPrincipals
+	}
+	return nil
+}
+
+// CapReached describes a principal that is at a cap of the policy, or was refused for it in the
+// last minute.
+type CapReached struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Principal string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	// The key in the policy: max-leases or max-waiters.
+	Cap  string `protobuf:"bytes,2,opt,name=cap,proto3" json:"cap,omitempty"`
+	Used uint64 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	Most uint64 `protobuf:"varint,4,opt,name=most,proto3" json:"most,omitempty"`
+	// The three owners that use the most.
+	Owners []*OwnerUsage `protobuf:"bytes,5,rep,name=owners,proto3" json:"owners,omitempty"`
+	// How many requests the leader has refused for this cap.
+	Refused       uint64 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CapReached) Reset() {
+	*x = CapReached{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CapReached) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CapReached) ProtoMessage() {}
+
+func (x *CapReached) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CapReached.ProtoReflect.Descriptor instead.
+func (*CapReached) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *CapReached) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *CapReached) GetCap() string {
+	if x != nil {
+		return x.Cap
+	}
+	return ""
+}
+
+func (x *CapReached) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *CapReached) GetMost() uint64 {
+	if x != nil {
+		return x.Most
+	}
+	return 0
+}
+
+func (x *CapReached) GetOwners() []*OwnerUsage {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
+func (x *CapReached) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+// OwnerUsage is an owner's part of a principal's leases or waiters.
+type OwnerUsage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Used          uint64                 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerUsage) Reset() {
+	*x = OwnerUsage{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerUsage) ProtoMessage() {}
+
+func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerUsage.ProtoReflect.Descriptor instead.
+func (*OwnerUsage) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *OwnerUsage) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *OwnerUsage) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
 // Issuer describes a JWT issuer that the node trusts.
 type Issuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5976,7 +6351,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5988,7 +6363,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[64]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6001,7 +6376,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{64}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Issuer) GetName() string {
@@ -6053,7 +6428,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6065,7 +6440,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[65]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6453,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{65}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Usage) GetOf() string {
@@ -6118,7 +6493,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6505,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6518,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -6185,15 +6560,17 @@ func (x *Disk) GetSyncs() uint32 {
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The audience: clients or members.
-	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	Ends          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=ends,proto3" json:"ends,omitempty"`
+	To   string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
+	Ends *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=ends,proto3" json:"ends,omitempty"`
+	// When it became valid.
+	From          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6582,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6595,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Certificate) GetTo() string {
@@ -6235,6 +6612,13 @@ func (x *Certificate) GetEnds() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Certificate) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
 type WhoAmIRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -6243,7 +6627,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +6639,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6268,7 +6652,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 type WhoAmIResponse struct {
@@ -6287,7 +6671,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6299,7 +6683,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6312,7 +6696,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -6357,7 +6741,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6369,7 +6753,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6382,7 +6766,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -6420,7 +6804,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6816,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6829,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -6478,7 +6862,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6490,7 +6874,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6503,7 +6887,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -6522,7 +6906,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6534,7 +6918,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6547,7 +6931,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -6565,7 +6949,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6961,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6974,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 type RemoveMemberRequest struct {
@@ -6602,7 +6986,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6998,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +7011,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -6645,7 +7029,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6657,7 +7041,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6670,7 +7054,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 type TransferLeadershipRequest struct {
@@ -6683,7 +7067,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6695,7 +7079,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6708,7 +7092,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -6727,7 +7111,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6739,7 +7123,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +7136,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -6770,7 +7154,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6782,7 +7166,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6795,7 +7179,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
 }
 
 type BackupResponse struct {
@@ -6808,7 +7192,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6820,7 +7204,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6833,7 +7217,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -6864,7 +7248,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +7260,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +7273,7 @@ func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Result.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Result) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41, 0}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43, 0}
 }
 
 func (x *KeepAliveResponse_Result) GetLeaseId() uint64 {
@@ -6955,7 +7339,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6967,7 +7351,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6980,7 +7364,7 @@ func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAliveResponse_Request.ProtoReflect.Descriptor instead.
 func (*KeepAliveResponse_Request) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{41, 1}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{43, 1}
 }
 
 func (x *KeepAliveResponse_Request) GetRequestId() uint64 {
@@ -7075,15 +7459,19 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\bHeldLock\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05floor\x18\x02 \x01(\x04R\x05floor\x12\x14\n" +
-	"\x05slots\x18\x03 \x03(\rR\x05slots\"\x94\x01\n" +
+	"\x05slots\x18\x03 \x03(\rR\x05slots\"\xc4\x01\n" +
 	"\x0eReleaseRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\x04R\trequestId\x12\x1e\n" +
-	"\vto_lease_id\x18\x05 \x01(\x04R\ttoLeaseId\"\x11\n" +
-	"\x0fReleaseResponse\"\xfd\x01\n" +
+	"\vto_lease_id\x18\x05 \x01(\x04R\ttoLeaseId\x12.\n" +
+	"\aoutcome\x18\x06 \x01(\v2\x14.distlock.v1.OutcomeR\aoutcome\"\x11\n" +
+	"\x0fReleaseResponse\"?\n" +
+	"\aOutcome\x12\x1c\n" +
+	"\tsucceeded\x18\x01 \x01(\bR\tsucceeded\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xfd\x01\n" +
 	"\x12SetMetadataRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -7141,7 +7529,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\fListResponse\x12'\n" +
 	"\x05locks\x18\x01 \x03(\v2\x11.distlock.v1.LockR\x05locks\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\xe2\x03\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\x95\x04\n" +
 	"\x04Lock\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\aholders\x18\x02 \x03(\v2\x13.distlock.v1.HolderR\aholders\x12-\n" +
@@ -7157,7 +7545,18 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	" \x01(\x05R\vholderCount\x12\x18\n" +
 	"\apermits\x18\v \x01(\rR\apermits\x12\x14\n" +
 	"\x05grace\x18\f \x01(\bR\x05grace\x12G\n" +
-	"\x12min_hold_remaining\x18\r \x01(\v2\x19.google.protobuf.DurationR\x10minHoldRemaining\"\xd7\x05\n" +
+	"\x12min_hold_remaining\x18\r \x01(\v2\x19.google.protobuf.DurationR\x10minHoldRemaining\x121\n" +
+	"\brefusals\x18\x0e \x01(\v2\x15.distlock.v1.RefusalsR\brefusals\"\x88\x02\n" +
+	"\bRefusals\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1f\n" +
+	"\vlast_minute\x18\x03 \x01(\x04R\n" +
+	"lastMinute\x123\n" +
+	"\alast_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06lastAt\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x12\x14\n" +
+	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\b \x01(\tR\tprincipal\"\xd7\x05\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05floor\x18\x02 \x01(\x04R\x05floor\x12\x19\n" +
@@ -7261,7 +7660,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\rfrom_revision\x18\x02 \x01(\x04R\ffromRevision\"W\n" +
 	"\rWatchResponse\x12*\n" +
 	"\x06events\x18\x01 \x03(\v2\x12.distlock.v1.EventR\x06events\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x99\x06\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xc9\x06\n" +
 	"\x05Event\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.distlock.v1.Event.KindR\x04kind\x12\x12\n" +
@@ -7280,7 +7679,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\fby_principal\x18\x0e \x01(\tR\vbyPrincipal\x12\x16\n" +
 	"\x06reason\x18\x0f \x01(\tR\x06reason\x121\n" +
 	"\x06within\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x06within\x12$\n" +
-	"\x0ehanded_over_by\x18\x11 \x01(\x04R\fhandedOverBy\"\xde\x01\n" +
+	"\x0ehanded_over_by\x18\x11 \x01(\x04R\fhandedOverBy\x12.\n" +
+	"\aoutcome\x18\x12 \x01(\v2\x14.distlock.v1.OutcomeR\aoutcome\"\xde\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_QUEUED\x10\x01\x12\x10\n" +
@@ -7327,7 +7727,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\fby_principal\x18\v \x01(\tR\vbyPrincipal\x12\x16\n" +
 	"\x06reason\x18\f \x01(\tR\x06reason\x12\x1f\n" +
 	"\vend_unknown\x18\r \x01(\bR\n" +
-	"endUnknown\"\xea\x05\n" +
+	"endUnknown\"\x9a\x06\n" +
 	"\fHistoryEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -7352,7 +7752,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0ehanded_over_by\x18\x11 \x01(\x04R\fhandedOverBy\x12\x18\n" +
 	"\acounted\x18\x12 \x01(\x04R\acounted\x12\x14\n" +
 	"\x05slots\x18\x13 \x03(\rR\x05slots\x122\n" +
-	"\x06recall\x18\x14 \x01(\v2\x1a.distlock.v1.HistoryRecallR\x06recall\"\x86\x01\n" +
+	"\x06recall\x18\x14 \x01(\v2\x1a.distlock.v1.HistoryRecallR\x06recall\x12.\n" +
+	"\aoutcome\x18\x15 \x01(\v2\x14.distlock.v1.OutcomeR\aoutcome\"\x86\x01\n" +
 	"\rHistoryRecall\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12!\n" +
@@ -7537,7 +7938,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x127\n" +
 	"\tbackup_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bbackupAt\x12!\n" +
 	"\ftokens_above\x18\x04 \x01(\x04R\vtokensAbove\x12B\n" +
-	"\x0fgrace_remaining\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0egraceRemaining\"\xd9\x02\n" +
+	"\x0fgrace_remaining\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0egraceRemaining\"\xf3\x02\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
@@ -7550,9 +7951,10 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\aversion\x18\t \x01(\tR\aversion\x12\x16\n" +
 	"\x06policy\x18\n" +
 	" \x01(\tR\x06policy\x126\n" +
-	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\"2\n" +
+	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\x12\x18\n" +
+	"\atrouble\x18\f \x01(\tR\atrouble\"2\n" +
 	"\rHealthRequest\x12!\n" +
-	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x98\x03\n" +
+	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\xc7\x04\n" +
 	"\x0eHealthResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -7564,7 +7966,22 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\fcertificates\x18\b \x03(\v2\x18.distlock.v1.CertificateR\fcertificates\x12!\n" +
 	"\fdisk_trouble\x18\t \x01(\tR\vdiskTrouble\x12-\n" +
 	"\aissuers\x18\n" +
-	" \x03(\v2\x13.distlock.v1.IssuerR\aissuers\"x\n" +
+	" \x03(\v2\x13.distlock.v1.IssuerR\aissuers\x12+\n" +
+	"\x04caps\x18\v \x03(\v2\x17.distlock.v1.CapReachedR\x04caps\x12:\n" +
+	"\rrefused_locks\x18\f \x03(\v2\x15.distlock.v1.RefusalsR\frefusedLocks\x12D\n" +
+	"\x12refused_principals\x18\r \x03(\v2\x15.distlock.v1.RefusalsR\x11refusedPrincipals\"\xaf\x01\n" +
+	"\n" +
+	"CapReached\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x10\n" +
+	"\x03cap\x18\x02 \x01(\tR\x03cap\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\x04R\x04used\x12\x12\n" +
+	"\x04most\x18\x04 \x01(\x04R\x04most\x12/\n" +
+	"\x06owners\x18\x05 \x03(\v2\x17.distlock.v1.OwnerUsageR\x06owners\x12\x18\n" +
+	"\arefused\x18\x06 \x01(\x04R\arefused\"6\n" +
+	"\n" +
+	"OwnerUsage\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\x04R\x04used\"x\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x1a\n" +
@@ -7583,10 +8000,11 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vsync_median\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"syncMedian\x124\n" +
 	"\bsync_p99\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\asyncP99\x12\x14\n" +
-	"\x05syncs\x18\x05 \x01(\rR\x05syncs\"M\n" +
+	"\x05syncs\x18\x05 \x01(\rR\x05syncs\"}\n" +
 	"\vCertificate\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12.\n" +
-	"\x04ends\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04ends\"\x0f\n" +
+	"\x04ends\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04ends\x12.\n" +
+	"\x04from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\"\x0f\n" +
 	"\rWhoAmIRequest\"\xbc\x01\n" +
 	"\x0eWhoAmIResponse\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12.\n" +
@@ -7687,7 +8105,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 89)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -7701,280 +8119,295 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*HeldLock)(nil),                   // 9: distlock.v1.HeldLock
 	(*ReleaseRequest)(nil),             // 10: distlock.v1.ReleaseRequest
 	(*ReleaseResponse)(nil),            // 11: distlock.v1.ReleaseResponse
-	(*SetMetadataRequest)(nil),         // 12: distlock.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),        // 13: distlock.v1.SetMetadataResponse
-	(*RecallRequest)(nil),              // 14: distlock.v1.RecallRequest
-	(*RecallResponse)(nil),             // 15: distlock.v1.RecallResponse
-	(*Recall)(nil),                     // 16: distlock.v1.Recall
-	(*AbandonRequest)(nil),             // 17: distlock.v1.AbandonRequest
-	(*AbandonResponse)(nil),            // 18: distlock.v1.AbandonResponse
-	(*GetRequest)(nil),                 // 19: distlock.v1.GetRequest
-	(*GetResponse)(nil),                // 20: distlock.v1.GetResponse
-	(*ListRequest)(nil),                // 21: distlock.v1.ListRequest
-	(*ListResponse)(nil),               // 22: distlock.v1.ListResponse
-	(*Lock)(nil),                       // 23: distlock.v1.Lock
-	(*Holder)(nil),                     // 24: distlock.v1.Holder
-	(*Waiter)(nil),                     // 25: distlock.v1.Waiter
-	(*ExplainRequest)(nil),             // 26: distlock.v1.ExplainRequest
-	(*ExplainResponse)(nil),            // 27: distlock.v1.ExplainResponse
-	(*Party)(nil),                      // 28: distlock.v1.Party
-	(*Blocker)(nil),                    // 29: distlock.v1.Blocker
-	(*CheckTokenRequest)(nil),          // 30: distlock.v1.CheckTokenRequest
-	(*CheckTokenResponse)(nil),         // 31: distlock.v1.CheckTokenResponse
-	(*ForceReleaseRequest)(nil),        // 32: distlock.v1.ForceReleaseRequest
-	(*ForceReleaseResponse)(nil),       // 33: distlock.v1.ForceReleaseResponse
-	(*WatchRequest)(nil),               // 34: distlock.v1.WatchRequest
-	(*WatchResponse)(nil),              // 35: distlock.v1.WatchResponse
-	(*Event)(nil),                      // 36: distlock.v1.Event
-	(*HistoryRequest)(nil),             // 37: distlock.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 38: distlock.v1.HistoryResponse
-	(*HistoryClosedPeriod)(nil),        // 39: distlock.v1.HistoryClosedPeriod
-	(*HistoryEntry)(nil),               // 40: distlock.v1.HistoryEntry
-	(*HistoryRecall)(nil),              // 41: distlock.v1.HistoryRecall
-	(*HistoryHolder)(nil),              // 42: distlock.v1.HistoryHolder
-	(*HistoryGap)(nil),                 // 43: distlock.v1.HistoryGap
-	(*GrantRequest)(nil),               // 44: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 45: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 46: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 47: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 48: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 49: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 50: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 51: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 52: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 53: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 54: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 55: distlock.v1.Lease
-	(*Problem)(nil),                    // 56: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 57: distlock.v1.Obstacle
-	(*Link)(nil),                       // 58: distlock.v1.Link
-	(*StatusRequest)(nil),              // 59: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 60: distlock.v1.StatusResponse
-	(*SettingsComparison)(nil),         // 61: distlock.v1.SettingsComparison
-	(*SettingDifference)(nil),          // 62: distlock.v1.SettingDifference
-	(*SettingVariant)(nil),             // 63: distlock.v1.SettingVariant
-	(*HistoryStatus)(nil),              // 64: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 65: distlock.v1.Term
-	(*Restored)(nil),                   // 66: distlock.v1.Restored
-	(*Member)(nil),                     // 67: distlock.v1.Member
-	(*HealthRequest)(nil),              // 68: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 69: distlock.v1.HealthResponse
-	(*Issuer)(nil),                     // 70: distlock.v1.Issuer
-	(*Usage)(nil),                      // 71: distlock.v1.Usage
-	(*Disk)(nil),                       // 72: distlock.v1.Disk
-	(*Certificate)(nil),                // 73: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 74: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 75: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 76: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 77: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 78: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 79: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 80: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 81: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 82: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 83: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 84: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 85: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 86: distlock.v1.BackupResponse
-	nil,                                // 87: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 88: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 89: distlock.v1.Holder.MetadataEntry
-	nil,                                // 90: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 91: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 92: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 93: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 94: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 95: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 96: google.protobuf.Timestamp
+	(*Outcome)(nil),                    // 12: distlock.v1.Outcome
+	(*SetMetadataRequest)(nil),         // 13: distlock.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),        // 14: distlock.v1.SetMetadataResponse
+	(*RecallRequest)(nil),              // 15: distlock.v1.RecallRequest
+	(*RecallResponse)(nil),             // 16: distlock.v1.RecallResponse
+	(*Recall)(nil),                     // 17: distlock.v1.Recall
+	(*AbandonRequest)(nil),             // 18: distlock.v1.AbandonRequest
+	(*AbandonResponse)(nil),            // 19: distlock.v1.AbandonResponse
+	(*GetRequest)(nil),                 // 20: distlock.v1.GetRequest
+	(*GetResponse)(nil),                // 21: distlock.v1.GetResponse
+	(*ListRequest)(nil),                // 22: distlock.v1.ListRequest
+	(*ListResponse)(nil),               // 23: distlock.v1.ListResponse
+	(*Lock)(nil),                       // 24: distlock.v1.Lock
+	(*Refusals)(nil),                   // 25: distlock.v1.Refusals
+	(*Holder)(nil),                     // 26: distlock.v1.Holder
+	(*Waiter)(nil),                     // 27: distlock.v1.Waiter
+	(*ExplainRequest)(nil),             // 28: distlock.v1.ExplainRequest
+	(*ExplainResponse)(nil),            // 29: distlock.v1.ExplainResponse
+	(*Party)(nil),                      // 30: distlock.v1.Party
+	(*Blocker)(nil),                    // 31: distlock.v1.Blocker
+	(*CheckTokenRequest)(nil),          // 32: distlock.v1.CheckTokenRequest
+	(*CheckTokenResponse)(nil),         // 33: distlock.v1.CheckTokenResponse
+	(*ForceReleaseRequest)(nil),        // 34: distlock.v1.ForceReleaseRequest
+	(*ForceReleaseResponse)(nil),       // 35: distlock.v1.ForceReleaseResponse
+	(*WatchRequest)(nil),               // 36: distlock.v1.WatchRequest
+	(*WatchResponse)(nil),              // 37: distlock.v1.WatchResponse
+	(*Event)(nil),                      // 38: distlock.v1.Event
+	(*HistoryRequest)(nil),             // 39: distlock.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 40: distlock.v1.HistoryResponse
+	(*HistoryClosedPeriod)(nil),        // 41: distlock.v1.HistoryClosedPeriod
+	(*HistoryEntry)(nil),               // 42: distlock.v1.HistoryEntry
+	(*HistoryRecall)(nil),              // 43: distlock.v1.HistoryRecall
+	(*HistoryHolder)(nil),              // 44: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 45: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 46: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 47: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 48: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 49: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 50: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 51: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 52: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 53: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 54: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 55: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 56: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 57: distlock.v1.Lease
+	(*Problem)(nil),                    // 58: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 59: distlock.v1.Obstacle
+	(*Link)(nil),                       // 60: distlock.v1.Link
+	(*StatusRequest)(nil),              // 61: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 62: distlock.v1.StatusResponse
+	(*SettingsComparison)(nil),         // 63: distlock.v1.SettingsComparison
+	(*SettingDifference)(nil),          // 64: distlock.v1.SettingDifference
+	(*SettingVariant)(nil),             // 65: distlock.v1.SettingVariant
+	(*HistoryStatus)(nil),              // 66: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 67: distlock.v1.Term
+	(*Restored)(nil),                   // 68: distlock.v1.Restored
+	(*Member)(nil),                     // 69: distlock.v1.Member
+	(*HealthRequest)(nil),              // 70: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 71: distlock.v1.HealthResponse
+	(*CapReached)(nil),                 // 72: distlock.v1.CapReached
+	(*OwnerUsage)(nil),                 // 73: distlock.v1.OwnerUsage
+	(*Issuer)(nil),                     // 74: distlock.v1.Issuer
+	(*Usage)(nil),                      // 75: distlock.v1.Usage
+	(*Disk)(nil),                       // 76: distlock.v1.Disk
+	(*Certificate)(nil),                // 77: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 78: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 79: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 80: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 81: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 82: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 83: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 84: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 85: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 86: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 87: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 88: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 89: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 90: distlock.v1.BackupResponse
+	nil,                                // 91: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 92: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 93: distlock.v1.Holder.MetadataEntry
+	nil,                                // 94: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 95: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 96: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 97: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 98: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 99: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 100: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	95,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	95,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	95,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	87,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	95,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	95,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	99,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	99,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	99,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	91,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	99,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	99,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	8,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	95,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	99,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	9,   // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	96,  // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	95,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	88,  // 13: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	95,  // 14: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	95,  // 15: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
-	0,   // 16: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
-	23,  // 17: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
-	0,   // 18: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
-	23,  // 19: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
-	24,  // 20: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
-	25,  // 21: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	95,  // 22: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	95,  // 23: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
-	1,   // 24: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	96,  // 25: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	89,  // 26: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	95,  // 27: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
-	16,  // 28: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	95,  // 29: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	95,  // 30: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
-	1,   // 31: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	96,  // 32: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	90,  // 33: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
-	3,   // 34: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
-	0,   // 35: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
-	23,  // 36: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
-	28,  // 37: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
-	1,   // 38: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	96,  // 39: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
-	4,   // 40: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	95,  // 41: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
-	16,  // 42: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	95,  // 43: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
-	29,  // 44: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
-	3,   // 45: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	95,  // 46: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	95,  // 47: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
-	16,  // 48: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
-	36,  // 49: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
-	5,   // 50: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
-	1,   // 51: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
-	2,   // 52: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	96,  // 53: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	95,  // 54: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	95,  // 55: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	96,  // 56: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	96,  // 57: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	96,  // 58: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
-	0,   // 59: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
-	40,  // 60: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	96,  // 61: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
-	43,  // 62: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
-	39,  // 63: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
-	96,  // 64: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	96,  // 65: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	95,  // 66: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
-	2,   // 67: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
-	1,   // 68: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	96,  // 69: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	96,  // 70: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	96,  // 71: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	95,  // 72: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
-	42,  // 73: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
-	2,   // 74: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
-	41,  // 75: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
-	96,  // 76: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	96,  // 77: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	96,  // 78: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	95,  // 79: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	91,  // 80: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	95,  // 81: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	92,  // 82: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	93,  // 83: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 84: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 85: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	55,  // 86: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 87: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	55,  // 88: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	95,  // 89: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	95,  // 90: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	94,  // 91: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	96,  // 92: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	8,   // 93: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 94: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	96,  // 95: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	57,  // 96: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	58,  // 97: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	24,  // 98: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	25,  // 99: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	95,  // 100: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	95,  // 101: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
-	67,  // 102: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	96,  // 103: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	66,  // 104: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	65,  // 105: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	64,  // 106: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	61,  // 107: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
-	62,  // 108: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
-	63,  // 109: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	96,  // 110: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	96,  // 111: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	96,  // 112: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	96,  // 113: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	95,  // 114: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	95,  // 115: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	96,  // 116: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	71,  // 117: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	72,  // 118: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	73,  // 119: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	70,  // 120: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	95,  // 121: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	95,  // 122: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	96,  // 123: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	76,  // 124: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	96,  // 125: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	95,  // 126: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	56,  // 127: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	48,  // 128: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	16,  // 129: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	95,  // 130: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	56,  // 131: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 132: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 133: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	17,  // 134: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	19,  // 135: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	26,  // 136: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	21,  // 137: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	30,  // 138: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	32,  // 139: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	12,  // 140: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	14,  // 141: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	34,  // 142: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	37,  // 143: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	44,  // 144: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	46,  // 145: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	49,  // 146: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	51,  // 147: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	53,  // 148: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	59,  // 149: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	68,  // 150: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	74,  // 151: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	77,  // 152: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	79,  // 153: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	81,  // 154: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	83,  // 155: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	85,  // 156: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 157: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 158: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	18,  // 159: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	20,  // 160: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	27,  // 161: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	22,  // 162: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	31,  // 163: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	33,  // 164: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	13,  // 165: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	15,  // 166: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	35,  // 167: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	38,  // 168: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	45,  // 169: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	47,  // 170: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	50,  // 171: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	52,  // 172: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	54,  // 173: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	60,  // 174: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	69,  // 175: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	75,  // 176: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	78,  // 177: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	80,  // 178: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	82,  // 179: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	84,  // 180: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	86,  // 181: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	157, // [157:182] is the sub-list for method output_type
-	132, // [132:157] is the sub-list for method input_type
-	132, // [132:132] is the sub-list for extension type_name
-	132, // [132:132] is the sub-list for extension extendee
-	0,   // [0:132] is the sub-list for field type_name
+	100, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	99,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	12,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
+	92,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	99,  // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	99,  // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
+	24,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
+	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
+	24,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
+	26,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
+	27,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
+	99,  // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	99,  // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	25,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
+	100, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	100, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
+	100, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	93,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	99,  // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	17,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
+	99,  // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	99,  // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
+	100, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	94,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
+	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
+	24,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
+	30,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
+	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
+	100, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	4,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
+	99,  // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	17,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
+	99,  // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	31,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
+	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
+	99,  // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	99,  // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	17,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
+	38,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
+	5,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
+	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
+	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
+	100, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	99,  // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	99,  // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	12,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
+	100, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	100, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	100, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
+	42,  // 65: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
+	100, // 66: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	45,  // 67: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	41,  // 68: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
+	100, // 69: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	100, // 70: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	99,  // 71: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	2,   // 72: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
+	1,   // 73: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
+	100, // 74: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	100, // 75: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	100, // 76: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	99,  // 77: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	44,  // 78: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	2,   // 79: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
+	43,  // 80: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
+	12,  // 81: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
+	100, // 82: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	100, // 83: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	100, // 84: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	99,  // 85: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	95,  // 86: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	99,  // 87: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	96,  // 88: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	97,  // 89: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 90: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 91: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	57,  // 92: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 93: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	57,  // 94: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	99,  // 95: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	99,  // 96: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	98,  // 97: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	100, // 98: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	8,   // 99: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 100: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	100, // 101: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	59,  // 102: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	60,  // 103: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	26,  // 104: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	27,  // 105: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	99,  // 106: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	99,  // 107: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	69,  // 108: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	100, // 109: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	68,  // 110: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	67,  // 111: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	66,  // 112: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	63,  // 113: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
+	64,  // 114: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
+	65,  // 115: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
+	100, // 116: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	100, // 117: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	100, // 118: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	100, // 119: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	99,  // 120: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	99,  // 121: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	100, // 122: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	75,  // 123: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	76,  // 124: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	77,  // 125: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	74,  // 126: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	72,  // 127: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
+	25,  // 128: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
+	25,  // 129: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
+	73,  // 130: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
+	99,  // 131: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	99,  // 132: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	100, // 133: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	100, // 134: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	80,  // 135: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	100, // 136: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	99,  // 137: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	58,  // 138: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	50,  // 139: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	17,  // 140: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	99,  // 141: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	58,  // 142: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 143: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 144: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	18,  // 145: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	20,  // 146: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	28,  // 147: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	22,  // 148: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	32,  // 149: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	34,  // 150: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	13,  // 151: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	15,  // 152: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	36,  // 153: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	39,  // 154: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	46,  // 155: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	48,  // 156: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	51,  // 157: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	53,  // 158: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	55,  // 159: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	61,  // 160: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	70,  // 161: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	78,  // 162: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	81,  // 163: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	83,  // 164: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	85,  // 165: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	87,  // 166: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	89,  // 167: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 168: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 169: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	19,  // 170: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	21,  // 171: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	29,  // 172: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	23,  // 173: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	33,  // 174: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	35,  // 175: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	14,  // 176: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	16,  // 177: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	37,  // 178: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	40,  // 179: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	47,  // 180: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	49,  // 181: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	52,  // 182: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	54,  // 183: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	56,  // 184: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	62,  // 185: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	71,  // 186: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	79,  // 187: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	82,  // 188: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	84,  // 189: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	86,  // 190: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	88,  // 191: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	90,  // 192: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	168, // [168:193] is the sub-list for method output_type
+	143, // [143:168] is the sub-list for method input_type
+	143, // [143:143] is the sub-list for extension type_name
+	143, // [143:143] is the sub-list for extension extendee
+	0,   // [0:143] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -7988,7 +8421,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   89,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -158,13 +158,30 @@ class Blocker(_message.Message):
     reason: WaitReason
     def __init__(self, name: _Optional[str] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., position: _Optional[int] = ..., parties: _Optional[_Iterable[int]] = ..., holder_count: _Optional[int] = ..., limit: _Optional[int] = ..., permits: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
+class CapReached(_message.Message):
+    __slots__ = ["cap", "most", "owners", "principal", "refused", "used"]
+    CAP_FIELD_NUMBER: _ClassVar[int]
+    MOST_FIELD_NUMBER: _ClassVar[int]
+    OWNERS_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    cap: str
+    most: int
+    owners: _containers.RepeatedCompositeFieldContainer[OwnerUsage]
+    principal: str
+    refused: int
+    used: int
+    def __init__(self, principal: _Optional[str] = ..., cap: _Optional[str] = ..., used: _Optional[int] = ..., most: _Optional[int] = ..., owners: _Optional[_Iterable[_Union[OwnerUsage, _Mapping]]] = ..., refused: _Optional[int] = ...) -> None: ...
+
 class Certificate(_message.Message):
     __slots__ = ["ends", "to"]
     ENDS_FIELD_NUMBER: _ClassVar[int]
+    FROM_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     ends: _timestamp_pb2.Timestamp
     to: str
-    def __init__(self, to: _Optional[str] = ..., ends: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, to: _Optional[str] = ..., ends: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., **kwargs) -> None: ...
 
 class CheckTokenRequest(_message.Message):
     __slots__ = ["name", "token"]
@@ -203,7 +220,7 @@ class Disk(_message.Message):
     def __init__(self, free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., sync_median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., sync_p99: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., syncs: _Optional[int] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ["by", "by_principal", "cause", "delay", "floor", "handed_over_by", "kind", "lease_id", "mode", "name", "owner", "principal", "reason", "revision", "time", "token", "within"]
+    __slots__ = ["by", "by_principal", "cause", "delay", "floor", "handed_over_by", "kind", "lease_id", "mode", "name", "outcome", "owner", "principal", "reason", "revision", "time", "token", "within"]
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = []
     BY_FIELD_NUMBER: _ClassVar[int]
@@ -227,6 +244,7 @@ class Event(_message.Message):
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
@@ -244,6 +262,7 @@ class Event(_message.Message):
     lease_id: int
     mode: Mode
     name: str
+    outcome: Outcome
     owner: str
     principal: str
     reason: str
@@ -251,7 +270,7 @@ class Event(_message.Message):
     time: _timestamp_pb2.Timestamp
     token: int
     within: _duration_pb2.Duration
-    def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ...) -> None: ...
 
 class ExplainRequest(_message.Message):
     __slots__ = ["consistency", "name"]
@@ -359,7 +378,8 @@ class HealthRequest(_message.Message):
     def __init__(self, digest_index: _Optional[int] = ...) -> None: ...
 
 class HealthResponse(_message.Message):
-    __slots__ = ["certificates", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "node_id", "time", "usage"]
+    __slots__ = ["caps", "certificates", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "node_id", "refused_locks", "refused_principals", "time", "usage"]
+    CAPS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     DIGEST_BEGUN_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -368,8 +388,11 @@ class HealthResponse(_message.Message):
     DISK_TROUBLE_FIELD_NUMBER: _ClassVar[int]
     ISSUERS_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_LOCKS_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_PRINCIPALS_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     USAGE_FIELD_NUMBER: _ClassVar[int]
+    caps: _containers.RepeatedCompositeFieldContainer[CapReached]
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
     digest: str
     digest_begun: int
@@ -378,9 +401,11 @@ class HealthResponse(_message.Message):
     disk_trouble: str
     issuers: _containers.RepeatedCompositeFieldContainer[Issuer]
     node_id: str
+    refused_locks: _containers.RepeatedCompositeFieldContainer[Refusals]
+    refused_principals: _containers.RepeatedCompositeFieldContainer[Refusals]
     time: _timestamp_pb2.Timestamp
     usage: _containers.RepeatedCompositeFieldContainer[Usage]
-    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ...) -> None: ...
 
 class HeldLock(_message.Message):
     __slots__ = ["floor", "name", "slots"]
@@ -423,7 +448,7 @@ class HistoryClosedPeriod(_message.Message):
     def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., closed_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ...) -> None: ...
 
 class HistoryEntry(_message.Message):
-    __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "owner", "principal", "queued_at", "reason", "recall", "slots", "token", "waited", "waited_for"]
+    __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "outcome", "owner", "principal", "queued_at", "reason", "recall", "slots", "token", "waited", "waited_for"]
     BY_FIELD_NUMBER: _ClassVar[int]
     BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
@@ -435,6 +460,7 @@ class HistoryEntry(_message.Message):
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     QUEUED_AT_FIELD_NUMBER: _ClassVar[int]
@@ -455,6 +481,7 @@ class HistoryEntry(_message.Message):
     lease_id: int
     mode: Mode
     name: str
+    outcome: Outcome
     owner: str
     principal: str
     queued_at: _timestamp_pb2.Timestamp
@@ -464,7 +491,7 @@ class HistoryEntry(_message.Message):
     token: int
     waited: _duration_pb2.Duration
     waited_for: _containers.RepeatedCompositeFieldContainer[HistoryHolder]
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., queued_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waited_for: _Optional[_Iterable[_Union[HistoryHolder, _Mapping]]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., handed_over_by: _Optional[int] = ..., counted: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., recall: _Optional[_Union[HistoryRecall, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., queued_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waited_for: _Optional[_Iterable[_Union[HistoryHolder, _Mapping]]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., handed_over_by: _Optional[int] = ..., counted: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., recall: _Optional[_Union[HistoryRecall, _Mapping]] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ...) -> None: ...
 
 class HistoryGap(_message.Message):
     __slots__ = ["clock_step", "counted", "since", "until"]
@@ -769,7 +796,7 @@ class ListResponse(_message.Message):
     def __init__(self, locks: _Optional[_Iterable[_Union[Lock, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Lock(_message.Message):
-    __slots__ = ["clock", "declared", "delay_remaining", "grace", "holder_count", "holders", "last_token", "limit", "min_hold_remaining", "name", "permits", "waiter_count", "waiters"]
+    __slots__ = ["clock", "declared", "delay_remaining", "grace", "holder_count", "holders", "last_token", "limit", "min_hold_remaining", "name", "permits", "refusals", "waiter_count", "waiters"]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
     DECLARED_FIELD_NUMBER: _ClassVar[int]
     DELAY_REMAINING_FIELD_NUMBER: _ClassVar[int]
@@ -781,6 +808,7 @@ class Lock(_message.Message):
     MIN_HOLD_REMAINING_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERMITS_FIELD_NUMBER: _ClassVar[int]
+    REFUSALS_FIELD_NUMBER: _ClassVar[int]
     WAITERS_FIELD_NUMBER: _ClassVar[int]
     WAITER_COUNT_FIELD_NUMBER: _ClassVar[int]
     clock: int
@@ -794,9 +822,10 @@ class Lock(_message.Message):
     min_hold_remaining: _duration_pb2.Duration
     name: str
     permits: int
+    refusals: Refusals
     waiter_count: int
     waiters: _containers.RepeatedCompositeFieldContainer[Waiter]
-    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., waiter_count: _Optional[int] = ..., limit: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., declared: bool = ..., clock: _Optional[int] = ..., last_token: _Optional[int] = ..., holder_count: _Optional[int] = ..., permits: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., waiter_count: _Optional[int] = ..., limit: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., declared: bool = ..., clock: _Optional[int] = ..., last_token: _Optional[int] = ..., holder_count: _Optional[int] = ..., permits: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., refusals: _Optional[_Union[Refusals, _Mapping]] = ...) -> None: ...
 
 class Loss(_message.Message):
     __slots__ = ["by", "by_principal", "cause", "lease_id", "reason", "token"]
@@ -815,7 +844,7 @@ class Loss(_message.Message):
     def __init__(self, lease_id: _Optional[int] = ..., token: _Optional[int] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class Member(_message.Message):
-    __slots__ = ["applied_index", "client_address", "healthy", "id", "incarnation", "leader", "peer_address", "policy", "role", "sync_time", "version"]
+    __slots__ = ["applied_index", "client_address", "healthy", "id", "incarnation", "leader", "peer_address", "policy", "role", "sync_time", "trouble", "version"]
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     HEALTHY_FIELD_NUMBER: _ClassVar[int]
@@ -826,6 +855,7 @@ class Member(_message.Message):
     POLICY_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     SYNC_TIME_FIELD_NUMBER: _ClassVar[int]
+    TROUBLE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     client_address: str
@@ -837,8 +867,9 @@ class Member(_message.Message):
     policy: str
     role: str
     sync_time: _duration_pb2.Duration
+    trouble: str
     version: str
-    def __init__(self, id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., role: _Optional[str] = ..., leader: bool = ..., healthy: bool = ..., applied_index: _Optional[int] = ..., incarnation: _Optional[str] = ..., version: _Optional[str] = ..., policy: _Optional[str] = ..., sync_time: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., role: _Optional[str] = ..., leader: bool = ..., healthy: bool = ..., applied_index: _Optional[int] = ..., incarnation: _Optional[str] = ..., version: _Optional[str] = ..., policy: _Optional[str] = ..., sync_time: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., trouble: _Optional[str] = ...) -> None: ...
 
 class Obstacle(_message.Message):
     __slots__ = ["ahead", "delay_remaining", "grace", "holder_count", "holders", "limit", "min_hold_remaining", "name", "position"]
@@ -861,6 +892,22 @@ class Obstacle(_message.Message):
     name: str
     position: int
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class Outcome(_message.Message):
+    __slots__ = ["detail", "succeeded"]
+    DETAIL_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    detail: str
+    succeeded: bool
+    def __init__(self, succeeded: bool = ..., detail: _Optional[str] = ...) -> None: ...
+
+class OwnerUsage(_message.Message):
+    __slots__ = ["owner", "used"]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    owner: str
+    used: int
+    def __init__(self, owner: _Optional[str] = ..., used: _Optional[int] = ...) -> None: ...
 
 class Party(_message.Message):
     __slots__ = ["blockers", "hold_remaining", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits", "waits_inferred"]
@@ -995,19 +1042,41 @@ class RecallResponse(_message.Message):
     __slots__ = []
     def __init__(self) -> None: ...
 
+class Refusals(_message.Message):
+    __slots__ = ["count", "last_at", "last_minute", "name", "owner", "principal", "reason", "since"]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_AT_FIELD_NUMBER: _ClassVar[int]
+    LAST_MINUTE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    last_at: _timestamp_pb2.Timestamp
+    last_minute: int
+    name: str
+    owner: str
+    principal: str
+    reason: str
+    since: _timestamp_pb2.Timestamp
+    def __init__(self, count: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_minute: _Optional[int] = ..., last_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., reason: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
+
 class ReleaseRequest(_message.Message):
-    __slots__ = ["lease_id", "name", "request_id", "to_lease_id", "token"]
+    __slots__ = ["lease_id", "name", "outcome", "request_id", "to_lease_id", "token"]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TO_LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     lease_id: int
     name: str
+    outcome: Outcome
     request_id: int
     to_lease_id: int
     token: int
-    def __init__(self, token: _Optional[int] = ..., lease_id: _Optional[int] = ..., name: _Optional[str] = ..., request_id: _Optional[int] = ..., to_lease_id: _Optional[int] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., lease_id: _Optional[int] = ..., name: _Optional[str] = ..., request_id: _Optional[int] = ..., to_lease_id: _Optional[int] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ...) -> None: ...
 
 class ReleaseResponse(_message.Message):
     __slots__ = []
