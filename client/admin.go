@@ -197,7 +197,7 @@ func statusOf(r *pb.StatusResponse) Status {
 			return Member{
 				ID: m.GetId(), ClientAddress: m.GetClientAddress(), PeerAddress: m.GetPeerAddress(), Role: m.GetRole(),
 				Leader: m.GetLeader(), Healthy: m.GetHealthy(), AppliedIndex: m.GetAppliedIndex(), Incarnation: m.GetIncarnation(), Version: m.GetVersion(),
-				Policy: m.GetPolicy(), SyncTime: m.GetSyncTime().AsDuration(),
+				Policy: m.GetPolicy(), SyncTime: m.GetSyncTime().AsDuration(), Trouble: m.GetTrouble(),
 			}
 		}),
 	}
@@ -226,11 +226,12 @@ func healthOf(r *pb.HealthResponse) Health {
 		NodeID: r.GetNodeId(), Time: timeOf(r.GetTime()), DiskTrouble: r.GetDiskTrouble(), Digest: r.GetDigest(), DigestIndex: r.GetDigestIndex(), DigestBegun: r.GetDigestBegun(),
 		Usage: mapSlice(r.GetUsage(), func(u *pb.Usage) Usage { return Usage{Of: u.GetOf(), Used: u.GetUsed(), Most: u.GetMost()} }),
 		Certificates: mapSlice(r.GetCertificates(), func(c *pb.Certificate) ShownCertificate {
-			return ShownCertificate{To: c.GetTo(), Ends: timeOf(c.GetEnds())}
+			return ShownCertificate{To: c.GetTo(), Ends: timeOf(c.GetEnds()), From: timeOf(c.GetFrom())}
 		}),
 		Issuers: mapSlice(r.GetIssuers(), func(i *pb.Issuer) Issuer {
 			return Issuer{Name: i.GetName(), URL: i.GetUrl(), Audience: i.GetAudience(), Keys: int(i.GetKeys()), Trouble: i.GetTrouble()}
 		}),
+		Caps: mapSlice(r.GetCaps(), capReached), RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),
 	}
 	if d := r.GetDisk(); d != nil {
 		h.Disk = &Disk{

@@ -29,6 +29,7 @@ type LockInfo struct {
 	// MinHoldRemaining is what is left of the last grant's minimum hold time. DelayRemaining is at
 	// least as long.
 	MinHoldRemaining time.Duration
+	Refusals         *Refusals // nil if the leader knows of none
 }
 
 // Holder describes one hold on a lock.
@@ -209,6 +210,7 @@ type Event struct {
 	Within time.Duration // the time that a recalled holder has to release the lock
 
 	HandedOverBy fence.Token // for a grant, the hold that was handed over; 0 for none
+	Outcome      *Outcome    // for a release that reported one
 }
 
 // Status is the state of a server.
@@ -264,6 +266,7 @@ type Member struct {
 	// SyncTime is how long the latest sync of its disk took, or how long the one in progress has
 	// taken if that is longer. It is 0 if the member does not respond or report it.
 	SyncTime time.Duration
+	Trouble  string // why the responding server cannot reach its peer port; "" if it can, or is too old to say
 }
 
 // Identity describes a client's authenticated principal and its permissions.
@@ -295,6 +298,11 @@ type Health struct {
 	DiskTrouble              string // why the disk is currently not writable; "" if it is writable
 	Certificates             []ShownCertificate
 	Issuers                  []Issuer
+
+	// Only the leader reports these, each with up to 16 entries. RefusedPrincipals has one for each
+	// principal and reason, except for locks that were not free.
+	Caps                            []CapReached
+	RefusedLocks, RefusedPrincipals []Refusals
 }
 
 // Issuer describes a JWT issuer that a server trusts.
@@ -323,6 +331,7 @@ type Disk struct {
 type ShownCertificate struct {
 	To   string // clients or members
 	Ends time.Time
+	From time.Time // when it became valid; zero from an older server
 }
 
 func lockInfo(k *pb.Lock) LockInfo {
@@ -331,7 +340,7 @@ func lockInfo(k *pb.Lock) LockInfo {
 		HolderCount: max(int(k.GetHolderCount()), len(k.GetHolders())), // an older server does not report the count
 		WaiterCount: int(k.GetWaiterCount()), Limit: k.GetLimit(), Permits: k.GetPermits(), DelayRemaining: k.GetDelayRemaining().AsDuration(),
 		Declared: k.GetDeclared(), Clock: k.GetClock(), LastToken: fence.Token(k.GetLastToken()), Grace: k.GetGrace(),
-		MinHoldRemaining: k.GetMinHoldRemaining().AsDuration(),
+		MinHoldRemaining: k.GetMinHoldRemaining().AsDuration(), Refusals: optionalRefusals(k.GetRefusals()),
 	}
 }
 
@@ -418,6 +427,6 @@ func event(e *pb.Event) Event {
 		Owner: e.GetOwner(), Token: fence.Token(e.GetToken()), Floor: fence.Token(e.GetFloor()),
 		Shared: e.GetMode() == pb.Mode_MODE_SHARED, Cause: causes[e.GetCause()], By: e.GetBy(),
 		Time: timeOf(e.GetTime()), Delay: e.GetDelay().AsDuration(), Principal: e.GetPrincipal(), ByPrincipal: e.GetByPrincipal(),
-		Reason: e.GetReason(), Within: e.GetWithin().AsDuration(), HandedOverBy: fence.Token(e.GetHandedOverBy()),
+		Reason: e.GetReason(), Within: e.GetWithin().AsDuration(), HandedOverBy: fence.Token(e.GetHandedOverBy()), Outcome: workOutcome(e.GetOutcome()),
 	}
 }

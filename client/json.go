@@ -88,7 +88,7 @@ func (k LockInfo) MarshalJSON() ([]byte, error) {
 		field{"name", k.Name}, listField("holders", k.Holders), listField("waiters", k.Waiters), field{"waiterCount", k.WaiterCount},
 		field{"limit", k.Limit}, durationField("delayRemaining", k.DelayRemaining), field{"declared", k.Declared}, field{"clock", k.Clock},
 		field{"lastToken", uint64(k.LastToken)}, field{"holderCount", k.HolderCount}, field{"permits", k.Permits}, field{"grace", k.Grace},
-		durationField("minHoldRemaining", k.MinHoldRemaining),
+		durationField("minHoldRemaining", k.MinHoldRemaining), pointerField("refusals", k.Refusals),
 	)
 }
 
@@ -169,7 +169,7 @@ func (e Event) MarshalJSON() ([]byte, error) {
 		field{"revision", e.Revision}, field{"kind", e.Kind}, field{"name", e.Name}, field{"leaseId", e.LeaseID}, field{"owner", e.Owner},
 		field{"token", uint64(e.Token)}, field{"floor", uint64(e.Floor)}, modeField(e.Shared), field{"cause", e.Cause}, field{"by", e.By},
 		timeField("time", e.Time), durationField("delay", e.Delay), field{"principal", e.Principal}, field{"byPrincipal", e.ByPrincipal},
-		field{"reason", e.Reason}, durationField("within", e.Within), field{"handedOverBy", uint64(e.HandedOverBy)},
+		field{"reason", e.Reason}, durationField("within", e.Within), field{"handedOverBy", uint64(e.HandedOverBy)}, pointerField("outcome", e.Outcome),
 	)
 }
 
@@ -202,7 +202,7 @@ func (m Member) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"id", m.ID}, field{"clientAddress", m.ClientAddress}, field{"peerAddress", m.PeerAddress}, field{"role", m.Role},
 		field{"leader", m.Leader}, field{"healthy", m.Healthy}, field{"appliedIndex", m.AppliedIndex}, field{"incarnation", m.Incarnation}, field{"version", m.Version},
-		field{"policy", m.Policy}, durationField("syncTime", m.SyncTime),
+		field{"policy", m.Policy}, durationField("syncTime", m.SyncTime), field{"trouble", m.Trouble},
 	)
 }
 
@@ -211,7 +211,7 @@ func (h Health) MarshalJSON() ([]byte, error) {
 	return object(
 		field{"nodeId", h.NodeID}, timeField("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
 		field{"digestBegun", h.DigestBegun}, listField("usage", h.Usage), pointerField("disk", h.Disk), listField("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
-		listField("issuers", h.Issuers),
+		listField("issuers", h.Issuers), listField("caps", h.Caps), listField("refusedLocks", h.RefusedLocks), listField("refusedPrincipals", h.RefusedPrincipals),
 	)
 }
 
@@ -235,7 +235,7 @@ func (d Disk) MarshalJSON() ([]byte, error) {
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (c ShownCertificate) MarshalJSON() ([]byte, error) {
-	return object(field{"to", c.To}, timeField("ends", c.Ends))
+	return object(field{"to", c.To}, timeField("ends", c.Ends), timeField("from", c.From))
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format. A History spans pages, so it
@@ -268,6 +268,7 @@ func (e HistoryEntry) MarshalJSON() ([]byte, error) {
 		durationField("waited", e.Waited), listField("waitedFor", e.WaitedFor), field{"cause", e.Cause}, field{"by", e.By},
 		field{"byPrincipal", e.ByPrincipal}, field{"reason", e.Reason}, field{"endUnknown", e.EndUnknown},
 		field{"handedOverBy", uint64(e.HandedOverBy)}, field{"counted", e.Counted}, listField("slots", e.Slots), pointerField("recall", e.Recall),
+		pointerField("outcome", e.Outcome),
 	)
 }
 

@@ -42,6 +42,7 @@ var requiredLevels = map[string]levelRequirement{
 	"AcquireRequest.hold_limits":   {}, // the server sets no maximum hold time
 	"ReleaseRequest.request_id":    {}, // a late retry may get an error that the hold has ended
 	"ReleaseRequest.to_lease_id":   {anyReportedLevel, "handovers"},
+	"ReleaseRequest.outcome":       {}, // the release matters more than its outcome
 	"AbandonRequest.request_ids":   {}, // rejected without a request_id; see abandonMany
 	"AbandonRequest.end_lease":     {}, // likewise; see endLease
 	"AbandonRequest.unused":        {}, // the lock stays closed

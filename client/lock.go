@@ -46,6 +46,7 @@ type Lock struct {
 	recallCh       chan struct{}     // closed on the first recall; created lazily by Recalled
 	metadata       map[string]string // replaced, never modified in place
 	revision       uint64            // metadata revision
+	outcome        *pb.Outcome       // nil for none
 	metadataSem    chan struct{}     // serializes metadata updates; created lazily
 }
 
@@ -271,8 +272,10 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 		}
 	}
 	t := l.releaseTask()
+	t.op.GetRelease().Outcome = state.outcome
 	if to != 0 {
 		t.op, t.fallback = l.releaseOperation(to), t.op
+		t.op.GetRelease().Outcome = state.outcome
 	}
 	err, refused = c.cleanup.send(ctx, &t)
 	if errors.Is(err, errOtherCluster) {

@@ -225,9 +225,10 @@ func (r *renewal) end(s *session, cause error) {
 
 // releaseState is what the caller of beginRelease needs to know to inform the server.
 type releaseState struct {
-	closed       bool // the client was closed before; otherwise the caller must call releases.Done
-	otherCluster bool // the lease is in a cluster that has been replaced
-	inDoubt      bool // the lock was in doubt
+	outcome      *pb.Outcome // see Lock.SetOutcome
+	closed       bool        // the client was closed before; otherwise the caller must call releases.Done
+	otherCluster bool        // the lease is in a cluster that has been replaced
+	inDoubt      bool        // the lock was in doubt
 }
 
 // beginRelease makes Close wait for a release or revocation. The caller must hold r.mu.
@@ -271,6 +272,9 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 	}
 	state = r.beginRelease(l.session)
 	state.inDoubt = inDoubt
+	if lost == nil {
+		state.outcome = l.outcome
+	}
 	return true, state, lost
 }
 

@@ -190,3 +190,15 @@ def test_gaps_that_change_between_pages_are_merged(client: distlock.Client) -> N
     with mock.patch.object(client._core, "call", side_effect=pages):
         gaps = [(gap.since.timestamp(), gap.until and gap.until.timestamp(), gap.counted) for gap in client.history("a").gaps]
     assert gaps == [(1, 2, 0), (3, 4, 0), (5, 9, 30), (6, 7, 0), (20, None, 0)]
+
+
+def test_outcome(client: distlock.Client) -> None:
+    with client.lock("outcome") as lock:
+        lock.set_outcome(True)
+    with client.lock("outcome") as lock:
+        lock.set_outcome(False, "\ud800" + "\u00e9" * 200)
+        with pytest.raises(distlock.InvalidError, match="succeeded"):
+            lock.set_outcome("failed")  # type: ignore[arg-type]
+    hold(client, "outcome")
+    want = [distlock.Outcome(True, ""), distlock.Outcome(False, "?" + "\u00e9" * 127), None]
+    assert [entry.outcome for entry in client.history("outcome").entries] == want

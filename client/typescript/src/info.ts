@@ -71,12 +71,14 @@ export interface LockInfo {
   /** What remains of the last grant's minimum hold time. */
   minHoldRemaining?: string;
   grace: boolean;
+  refusals?: Refusals;
   /** The server's revision at the time of the read. Watch from the next one to see every later change. */
   revision: number;
 }
 
 export interface LockEvent {
   revision: number;
+  outcome?: Outcome;
   kind: "queued" | "granted" | "ended" | "abandoned" | "delay-started" | "delay-ended" | "declared" | "undeclared" | "changed" | "recalled";
   name: string;
   time: string;
@@ -121,6 +123,26 @@ export interface HistoryEntry {
   counted: number;
   slots: number[];
   recall?: { at?: string; by: string; byPrincipal: string; reason: string };
+  outcome?: Outcome;
+}
+
+/** How the work under a hold ended, as its release reported. */
+export interface Outcome {
+  succeeded: boolean;
+  /** Such as "disk full". The client cuts it to 256 bytes. */
+  detail?: string;
+}
+
+/** Requests for a lock that were rejected or timed out. The counts start again with each leader. */
+export interface Refusals {
+  count: number;
+  since: string;
+  lastMinute: number;
+  /** The time, reason, owner and principal of the last one. */
+  lastAt: string;
+  reason: string;
+  owner: string;
+  principal: string;
 }
 
 /** A period for which entries may be missing. */

@@ -1,7 +1,7 @@
 import { parseDuration } from "./duration.js";
 import { invalid, LostError } from "./errors.js";
 import type { Pass, PassHolder } from "./guards/pass.js";
-import type { Recall } from "./info.js";
+import type { Outcome, Recall } from "./info.js";
 import type { Grant } from "./messages.js";
 import type { ReleaseOptions } from "./options.js";
 import { causedBy } from "./signal.js";
@@ -93,6 +93,11 @@ export class Lock implements PassHolder, AsyncDisposable {
   /** Replaces all metadata. */
   async setMetadata(metadata: Record<string, string>): Promise<void> {
     await this.#updateMetadata(validate.metadata(metadata), false);
+  }
+
+  /** Sets the outcome that the release will report to the history and the metrics. A loss or `close` reports none. */
+  setOutcome(outcome: Outcome): void {
+    this.#tenure.outcome = validate.outcome(outcome);
   }
 
   /** Releases the lock, or throws LostError if it was lost. The lock ends even if no server responds. */

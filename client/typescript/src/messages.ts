@@ -2,7 +2,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import * as errors from "./errors.js";
-import type { Cause, Problem, Recall, Warning } from "./info.js";
+import type { Cause, Outcome, Problem, Recall, Warning } from "./info.js";
 import type { TlsFiles } from "./options.js";
 
 export interface Config {
@@ -68,7 +68,7 @@ export interface Operations {
   /** Returns the lease ID. */
   grant(args: { handle: Handle; ttl: number; owner: string; metadata: Record<string, string> }): number;
   /** Ends a lock, lease or stream. */
-  release(args: { id: number; timeout?: number; toLeaseId?: number }): void;
+  release(args: { id: number; timeout?: number; toLeaseId?: number; outcome?: Outcome }): void;
   setMetadata(args: { id: number; metadata: Record<string, string>; merge: boolean }): void;
   /** Makes an API call. `once` forbids a retry if the call may have been executed. */
   call(args: { path: string; fields: object; once?: boolean }): unknown;

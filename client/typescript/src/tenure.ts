@@ -2,7 +2,7 @@ import { Alarm } from "./alarm.js";
 import { now } from "./clock.js";
 import { Deadline } from "./deadline.js";
 import { closed, ClosedError, type DistlockError, LostError, RecalledError, ReleasedError, withLock } from "./errors.js";
-import type { Recall } from "./info.js";
+import type { Outcome, Recall } from "./info.js";
 import { fromPlain, type Handle, type Notice, toPlain } from "./messages.js";
 import type { ReleaseOptions } from "./options.js";
 import { RefreshingController } from "./signal.js";
@@ -27,6 +27,8 @@ export class Tenure implements Subscriber {
   readonly #locks = new Set<Tenure>();
   readonly #alarm = new Alarm(() => this.#enforceDeadline());
   #renewalError = "";
+  /** What the release will report. */
+  outcome?: Outcome;
   #released = false;
 
   constructor(
@@ -93,7 +95,7 @@ export class Tenure implements Subscriber {
     this.#released = true;
     if (!ended) {
       this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
-      await this.thread.call("release", { id: this.handle.id, timeout, toLeaseId }, this.name);
+      await this.thread.call("release", { id: this.handle.id, timeout, toLeaseId, outcome: this.outcome }, this.name);
     } else if (first && ended instanceof LostError) {
       this.thread.discard(this.handle.id); // do not wait for a server that may be down
       throw ended;

@@ -3,6 +3,7 @@
 import { inspect } from "node:util";
 import { parseDuration } from "./duration.js";
 import { invalid } from "./errors.js";
+import type { Outcome } from "./info.js";
 
 const YEAR = 365 * 24 * 3_600_000;
 
@@ -93,4 +94,17 @@ export function endpoints(value: unknown, field = "endpoints"): string[] {
     }
     return url.origin + url.pathname.replace(/\/+$/, "");
   });
+}
+
+const MAX_DETAIL = 256;
+
+/** Cuts the detail to its limit in bytes, because a release must not fail for it. */
+export function outcome(value: Outcome): Outcome {
+  options(value, ["succeeded", "detail"], "outcome");
+  const { succeeded, detail = "" } = value;
+  if (typeof succeeded !== "boolean") throw invalid("succeeded", "must be true or false");
+  if (typeof detail !== "string") throw invalid("detail", "must be a string");
+  const bytes = new Uint8Array(MAX_DETAIL);
+  const { written } = new TextEncoder().encodeInto(detail, bytes);
+  return { succeeded, detail: new TextDecoder().decode(bytes.subarray(0, written)) };
 }

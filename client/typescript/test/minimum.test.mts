@@ -117,3 +117,20 @@ test("replace recalls the holder only when the lock opens", async (t) => {
   assert.deepEqual(calls, ["closed", "closed", "closed", "open", "recall"]);
   await client.close();
 });
+
+for (const isOlder of [false, true]) {
+  test(`a release carries its outcome${isOlder ? ", unless the server rejects that field" : ""}`, async (t) => {
+    const outcomes: unknown[] = [];
+    const url = await intercept(t, async (path, { outcome }, forward) => {
+      if (path === "locks/release") outcomes.push(outcome);
+      return outcome && isOlder ? [400, { code: 3, reason: "INVALID_ARGUMENT", message: "outcome: unknown field" }] : forward();
+    });
+    const name = `outcome/${isOlder}`;
+    const lock = await connect(t, url).acquire(name, { ttl: "1h" });
+    assert.throws(() => lock.setOutcome({ succeeded: "no" as never }), { name: "InvalidError" });
+    lock.setOutcome({ succeeded: false, detail: `x${"é".repeat(200)}` });
+    await lock.release({ timeout: "10m" });
+    const cut = { succeeded: false, detail: `x${"é".repeat(127)}` };
+    assert.deepEqual([outcomes, (await other.get(name)).holderCount], [isOlder ? [cut, undefined] : [cut], 0]);
+  });
+}

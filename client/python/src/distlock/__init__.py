@@ -26,7 +26,7 @@ from .errors import (
     UnavailableError,
 )
 from .exceptions import AlreadyAcquiredError, AlreadyExistsError, NotFoundError, UnreleasableError
-from .history import History, HistoryEntry, HistoryGap, HistoryHolder, HistoryRecall
+from .history import History, HistoryEntry, HistoryGap, HistoryHolder, HistoryRecall, Outcome
 from .holds import Hold, Recall, Replace
 from .httppass import RequestPass, refusal
 from .leases import LateRenewal, NearlyOverdue
@@ -77,6 +77,7 @@ __all__ = [
     "NotHeldError",
     "NotWaitingError",
     "OutOfRangeError",
+    "Outcome",
     "PostgresColumn",
     "PostgresGuard",
     "Recall",

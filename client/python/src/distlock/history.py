@@ -34,6 +34,14 @@ class HistoryRecall:
 
 
 @dataclass(frozen=True)
+class Outcome:
+    """How the work under a hold ended; see Hold.set_outcome."""
+
+    succeeded: bool
+    detail: str
+
+
+@dataclass(frozen=True)
 class HistoryEntry:
     """One acquisition on one lock: its wait, its hold, or both. Times are in UTC, by the leader's
     clock.
@@ -59,6 +67,7 @@ class HistoryEntry:
     counted: int  # if not 0, the entry stands for that many short holds, and has no holder
     slots: Tuple[int, ...] = ()
     recall: Optional[HistoryRecall] = None  # the hold's latest recall, however the hold ended
+    outcome: Optional[Outcome] = None  # as reported by its release
 
 
 @dataclass(frozen=True)
@@ -163,6 +172,7 @@ def _entry(entry: pb.HistoryEntry) -> HistoryEntry:
         counted=entry.counted,
         slots=tuple(entry.slots),
         recall=_recall(entry.recall) if entry.HasField("recall") else None,
+        outcome=Outcome(entry.outcome.succeeded, entry.outcome.detail) if entry.HasField("outcome") else None,
     )
 
 

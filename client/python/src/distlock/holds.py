@@ -7,6 +7,8 @@ from .errors import InvalidError, LostError
 from .leases import HoldState, Recall as Recall, seconds
 from .proto import v1_pb2 as pb
 
+MAX_DETAIL = 256  # bytes in an outcome
+
 
 class Replace(NamedTuple):
     """Asks the current holder to hand the lock over to the caller.
@@ -99,6 +101,19 @@ class Hold:
         is final.
         """
         self._state.check()
+
+    def set_outcome(self, succeeded: bool, detail: str = "") -> None:
+        """Sets the outcome that the release will report to the history and the metrics.
+
+        detail, such as "disk full", is cut to 256 bytes. Nothing is reported if the lock is lost, or
+        is released by close.
+        """
+        if not isinstance(succeeded, bool):
+            raise InvalidError(f"succeeded must be True or False, got {succeeded!r}")
+        if not isinstance(detail, str):
+            raise InvalidError(f"detail must be a string, got {type(detail).__name__}; use str(detail)")
+        text = detail.encode(errors="replace")[:MAX_DETAIL].decode(errors="ignore")
+        self._state.outcome = pb.Outcome(succeeded=succeeded, detail=text)
 
     def own(self) -> None:
         """Raises ClosedError in a forked child of the process that acquired the lock."""

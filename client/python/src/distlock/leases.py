@@ -185,6 +185,7 @@ class HoldState:
         self.hidden = False  # the acquisition has not returned it yet
         self.seen = False  # one of the caller's callbacks has received it
         self.worker: object = None  # the thread or task that runs a with block or a leader under it
+        self.outcome: Optional[pb.Outcome] = None  # what its release will report
 
         # Callbacks.
         self.on_lost: Optional[Callable[[], object]] = None
@@ -296,7 +297,8 @@ class HoldState:
     def release_request(self, to_lease_id: int = 0) -> pb.ReleaseRequest:
         """Returns the request that releases the hold, or hands it over to a lease."""
         request_id = self.request.request_id if self.request.lease_id else 0
-        return pb.ReleaseRequest(lease_id=self.lease.id, name=self.name, token=self.token, request_id=request_id, to_lease_id=to_lease_id)
+        outcome = None if self.lost else self.outcome
+        return pb.ReleaseRequest(lease_id=self.lease.id, name=self.name, token=self.token, request_id=request_id, to_lease_id=to_lease_id, outcome=outcome)
 
     def _deadline_error(self) -> LostError:
         # A recall or a maximum hold time can cap the lease's own deadline, so compare with a full TTL.

@@ -33,6 +33,7 @@ NEWER: Dict[str, Need] = {
     "AcquireRequest.hold_limits": Need(),  # there are no maximum hold times
     "ReleaseRequest.request_id": Need(),  # a late retry may get the response that the hold has ended
     "ReleaseRequest.to_lease_id": Need(REPORTED, "handovers"),
+    "ReleaseRequest.outcome": Need(),  # the release takes effect without it
     "AbandonRequest.request_ids": Need(),  # rejected without a request_id
     "AbandonRequest.end_lease": Need(),  # rejected without a request_id
     "AbandonRequest.unused": Need(),  # the lock stays closed

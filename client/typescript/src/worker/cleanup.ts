@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { now } from "../clock.js";
 import { type DistlockError, LevelTooLowError, NotHeldError } from "../errors.js";
+import type { Outcome } from "../info.js";
 import { Backoff } from "./backoff.js";
 import { isDefinite } from "./failure.js";
 import { ATTEMPT_TIMEOUT, type Cluster, type Servers } from "./servers.js";
@@ -9,6 +10,11 @@ import { ATTEMPT_TIMEOUT, type Cluster, type Servers } from "./servers.js";
 const HANDOVER_GRACE = 2000;
 /** The longest delay that a timer supports. */
 const MAX_TIMER = 2 ** 31 - 1;
+
+interface ReleaseExtras {
+  toLeaseId?: number | undefined;
+  outcome?: Outcome | undefined;
+}
 
 /** Delivers releases, abandons and revocations in the background, whether or not their callers still wait. */
 export class Cleanup {
@@ -28,17 +34,17 @@ export class Cleanup {
 
   /** Retries the abandon of a request whose grant, if any, started no work. That ends its minimum hold time. */
   abandonUnused(fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
-    return this.#track(this.#deliverWith("unused", "locks/abandon", fields, needed, cluster));
+    return this.#track(this.#deliverWith({ unused: true }, "locks/abandon", fields, needed, cluster));
   }
 
   /** Retries a revocation in the same way. Unlike an abandon, it preserves lock-delays. */
   revoke(leaseId: number, needed: () => boolean, cluster: Cluster): Promise<void> {
-    return this.#track(this.#deliverWith("own", "leases/revoke", { leaseId }, needed, cluster));
+    return this.#track(this.#deliverWith({ own: true }, "leases/revoke", { leaseId }, needed, cluster));
   }
 
   /** Retries a release in the same way. If a handover is rejected, it releases normally and throws the rejection. */
-  release(fields: object, toLeaseId: number | undefined, needed: () => boolean, cluster: Cluster): Promise<void> {
-    return this.#track(this.#release(fields, toLeaseId, needed, cluster));
+  release(fields: object, extras: ReleaseExtras, needed: () => boolean, cluster: Cluster): Promise<void> {
+    return this.#track(this.#release(fields, extras, needed, cluster));
   }
 
   /** Waits for a delivery, and throws UnavailableError after `timeout`. The delivery continues. */
@@ -63,23 +69,23 @@ export class Cleanup {
     return delivery;
   }
 
-  /** Delivers a request with a flag, or without it if an older server rejects the flag as an unknown field. */
-  async #deliverWith(flag: "own" | "unused", path: string, fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
+  /** Delivers a request with an optional field, or without it if an older server rejects it as unknown. */
+  async #deliverWith(optional: object | undefined, path: string, fields: object, needed: () => boolean, cluster?: Cluster): Promise<void> {
     try {
-      await this.#deliver(path, { ...fields, [flag]: true }, needed, cluster);
+      await this.#deliver(path, { ...fields, ...optional }, needed, cluster);
     } catch (error) {
       const rejected = error instanceof LevelTooLowError || (isDefinite(error) && error.reason === "INVALID_ARGUMENT");
-      if (!rejected) throw error;
+      if (!rejected || !optional) throw error;
       await this.#deliver(path, fields, needed, cluster);
     }
   }
 
-  async #release(fields: object, toLeaseId: number | undefined, needed: () => boolean, cluster: Cluster): Promise<void> {
+  async #release(fields: object, { toLeaseId, outcome }: ReleaseExtras, needed: () => boolean, cluster: Cluster): Promise<void> {
     let rejection: DistlockError | undefined;
     let graceDeadline = Infinity;
     while (toLeaseId && !rejection) {
       try {
-        return await this.#deliver("locks/release", { ...fields, toLeaseId }, needed, cluster);
+        return await this.#deliverWith(outcome && { outcome }, "locks/release", { ...fields, toLeaseId }, needed, cluster);
       } catch (error) {
         if (!isDefinite(error) || error instanceof NotHeldError) throw error;
         graceDeadline = Math.min(graceDeadline, now() + HANDOVER_GRACE);
@@ -87,7 +93,7 @@ export class Cleanup {
         else rejection = error;
       }
     }
-    await this.#deliver("locks/release", fields, needed, cluster);
+    await this.#deliverWith(outcome && { outcome }, "locks/release", fields, needed, cluster);
     if (rejection) throw rejection;
   }
 

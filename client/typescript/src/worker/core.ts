@@ -88,12 +88,12 @@ export class Core {
     }
   };
 
-  readonly release: Handlers["release"] = async ({ id, timeout = this.#context.timeout, toLeaseId }) => {
+  readonly release: Handlers["release"] = async ({ id, timeout = this.#context.timeout, toLeaseId, outcome }) => {
     const [target, discard] = [this.#handles.get(id), this.#unclaimed.get(id)];
     this.#handles.delete(id);
     this.#unclaimed.delete(id);
     if (discard) discard();
-    else if (target instanceof Hold || target instanceof LeaseState) await this.#context.cleanup.wait(target.release(toLeaseId), timeout);
+    else if (target instanceof Hold || target instanceof LeaseState) await this.#context.cleanup.wait(target.release(toLeaseId, outcome), timeout);
     else target?.stop.abort();
   };
 

@@ -3,6 +3,7 @@ import { now } from "../clock.js";
 import { Deadline, type DeadlineCause, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { describeLock, DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
+import type { Outcome } from "../info.js";
 import { type AcquireArgs, toPlain } from "../messages.js";
 import type { Signal } from "./cancellation.js";
 import type { Context } from "./context.js";
@@ -142,12 +143,12 @@ export class Hold implements LeasedHold {
   }
 
   /** Ends the hold, and retries the release until it is acknowledged or the lease has expired. */
-  async release(toLeaseId?: number): Promise<void> {
+  async release(toLeaseId?: number, outcome?: Outcome): Promise<void> {
     const { lease, ended } = this;
     this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
     const fields = lease.requestId ? this.#identity : { ...this.#identity, requestId: this.requestId };
     try {
-      await this.#context.cleanup.release(fields, ended ? undefined : toLeaseId, lease.mayExist(), lease.cluster);
+      await this.#context.cleanup.release(fields, ended ? {} : { toLeaseId, outcome }, lease.mayExist(), lease.cluster);
     } catch (error) {
       if (!ended) throw error instanceof NotHeldError ? lostFrom(this.subject, error.problem) : error;
     }

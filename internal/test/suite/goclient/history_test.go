@@ -191,3 +191,31 @@ func TestHistoryOfClosedLock(t *testing.T) {
 		}
 	})
 }
+
+func TestSetOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ctx := connect(t, startCluster(t)), t.Context()
+		err := c.Do(ctx, "a", func(_ context.Context, l *client.Lock) error {
+			shared := l.Share()
+			shared.SetOutcome(client.Outcome{Detail: "\xff" + strings.Repeat("é", 200)})
+			return shared.Release(ctx)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		lock := acquire(t, c, "a")
+		lock.SetOutcome(client.Outcome{Succeeded: true})
+		if err := lock.HandOver(ctx, 999); !errors.Is(err, client.ErrNotWaiting) {
+			t.Fatalf("HandOver = %v, want ErrNotWaiting and a plain release", err)
+		}
+		h, err := c.History(ctx, "a")
+		if err != nil || len(h.Entries) != 2 {
+			t.Fatalf("History = %+v, %v; want two entries", h, err)
+		}
+		for i, want := range []client.Outcome{{Detail: "?" + strings.Repeat("é", 127)}, {Succeeded: true}} {
+			if got := h.Entries[i].Outcome; got == nil || *got != want {
+				t.Errorf("outcome %d = %+v, want %+v", i, got, want)
+			}
+		}
+	})
+}

@@ -4,11 +4,15 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.URI;
 import java.net.URISyntaxException;
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
+import java.nio.charset.CodingErrorAction;
 import java.time.Duration;
 
 /** Validates the arguments that the server cannot check. */
 final class Arguments {
     static final Duration YEAR = Duration.ofDays(365);
+    private static final int MAX_DETAIL = 256;
 
     private Arguments() {}
 
@@ -18,6 +22,13 @@ final class Arguments {
             throw new IllegalArgumentException("a lock name must be non-empty, valid Unicode; got \"" + name + "\"");
         }
         return name;
+    }
+
+    /** Cuts an outcome's detail to its limit, because a release must not fail for it. */
+    static String detail(String detail) {
+        ByteBuffer bytes = ByteBuffer.allocate(MAX_DETAIL);
+        UTF_8.newEncoder().onMalformedInput(CodingErrorAction.REPLACE).encode(CharBuffer.wrap(detail), bytes, true);
+        return UTF_8.decode(bytes.flip()).toString();
     }
 
     static Duration duration(String argument, Duration value, long leastMillis) {

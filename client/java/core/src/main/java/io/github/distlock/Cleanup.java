@@ -83,15 +83,31 @@ final class Cleanup {
         }
     }
 
+    /** Delivers a release. An older server rejects the field {@code outcome}, and gets the request again without it. */
+    CompletableFuture<?> release(Map<String, ?> fields, Servers.Cluster issuer, BooleanSupplier needed) {
+        CompletableFuture<?> delivery = deliver("locks/release", fields, issuer, needed);
+        if (!fields.containsKey("outcome")) {
+            return delivery;
+        }
+        Map<String, Object> plain = new HashMap<>(fields);
+        plain.remove("outcome");
+        return track(delivery.exceptionallyCompose(failure -> {
+            if (!DistlockException.unwrap(failure).reason().equals("INVALID_ARGUMENT")) {
+                return CompletableFuture.failedFuture(failure);
+            }
+            return deliver("locks/release", plain, issuer, needed).thenApply(released -> null);
+        }));
+    }
+
     /** Delivers a handover. If the server rejects it, the hold is released normally, and the result is the rejection. */
     CompletableFuture<?> handOver(Map<String, ?> hold, long toLeaseId, Servers.Cluster issuer, BooleanSupplier needed) {
         Map<String, Object> fields = new HashMap<>(hold);
         fields.put("toLeaseId", toLeaseId);
-        return track(deliver("locks/release", fields, issuer, needed).exceptionallyCompose(failure -> {
+        return track(release(fields, issuer, needed).exceptionallyCompose(failure -> {
             if (!DistlockException.unwrap(failure).isDefinite()) {
                 return CompletableFuture.failedFuture(failure);
             }
-            return deliver("locks/release", hold, issuer, needed).thenCompose(released -> CompletableFuture.failedFuture(failure));
+            return release(hold, issuer, needed).thenCompose(released -> CompletableFuture.failedFuture(failure));
         }));
     }
 

@@ -128,6 +128,18 @@ public final class Hold implements AutoCloseable {
     }
 
     /**
+     * Sets the outcome that the release will report to the history and the metrics. A lost lock reports none.
+     *
+     * @param detail such as "disk full"; it is cut to 256 bytes
+     */
+    public void setOutcome(boolean succeeded, String detail) {
+        Map<String, Object> outcome = Map.of("succeeded", succeeded, "detail", Arguments.detail(detail));
+        synchronized (session) {
+            state.outcome = outcome;
+        }
+    }
+
+    /**
      * Releases the lock, and waits for the server's acknowledgment. The hold ends at once, whatever the outcome.
      *
      * @throws LockLostException if the lock was lost before

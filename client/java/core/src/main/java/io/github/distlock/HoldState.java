@@ -24,6 +24,8 @@ final class HoldState {
     @Nullable Recall recall;
     OnClose onClose = OnClose.RELEASE;
     @Nullable LossInterrupt interrupt;
+    /** The fields of the outcome that the release will report. */
+    @Nullable Map<String, Object> outcome;
 
     private final Session session;
     private final String requestId;
@@ -157,10 +159,13 @@ final class HoldState {
         if (!lease.implicit) {
             fields.put("requestId", requestId);
         }
+        if (outcome != null && !(ended instanceof LockLostException)) {
+            fields.put("outcome", outcome);
+        }
         if (toLeaseId != 0) {
             return session.cleanup.handOver(fields, toLeaseId, lease.cluster, lease::mayExist);
         }
-        return session.cleanup.deliver("locks/release", fields, lease.cluster, lease::mayExist);
+        return session.cleanup.release(fields, lease.cluster, lease::mayExist);
     }
 
     void end(DistlockException why) {

@@ -1,0 +1,47 @@
+package io.github.distlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.distlock.testing.HttpProxy;
+import io.github.distlock.testing.TestServer;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Map;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+class SetOutcomeTest {
+    private static final LockOptions LONG = LockOptions.defaults().ttl(Duration.ofHours(1));
+
+    @AutoClose
+    private static final TestServer SERVER = new TestServer();
+
+    @AutoClose
+    private final HttpProxy proxy = new HttpProxy(SERVER);
+    @AutoClose
+    private final Distlock client = Distlock.builder(proxy.url()).build();
+
+    SetOutcomeTest() throws IOException {}
+
+    @Test
+    void releaseCarriesTheCutOutcome() throws Exception {
+        Hold hold = client.acquire("cut", LONG);
+        hold.setOutcome(false, "x" + "\u00e9".repeat(200));
+        hold.release(Duration.ofHours(1));
+        assertEquals(1, proxy.bodies("release").size());
+        Object outcome = ConformanceProgram.parse(proxy.bodies("release").get(0)).get("outcome");
+        assertEquals(Map.of("succeeded", false, "detail", "x" + "\u00e9".repeat(127)), outcome);
+    }
+
+    @Test
+    void olderServerGetsTheReleaseWithoutIt() throws Exception {
+        Hold hold = client.acquire("older", LONG);
+        hold.setOutcome(true, "");
+        proxy.script("release", HttpProxy.refuse(3, "INVALID_ARGUMENT"));
+        hold.release(Duration.ofHours(1));
+        assertFalse(proxy.bodies("release").get(1).contains("outcome"));
+        assertTrue(client.tryAcquire("older", LONG).isPresent());
+    }
+}

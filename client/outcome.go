@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"strings"
+
+	"github.com/distlock/distlock/fence"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// Outcome says how the work under a hold ended. The history shows it, and the metrics of a group of
+// locks report the last success. A cluster below feature level 13 ignores it.
+type Outcome struct {
+	Succeeded bool
+	Detail    string // such as "exit 9"; the client cuts it to 256 bytes
+}
+
+const maxOutcomeDetail = 256
+
+// SetOutcome sets the outcome that the lock's release will report. It does not call the server, and
+// nothing is reported if the lock is lost, or is released by Close.
+func (l *Lock) SetOutcome(o Outcome) {
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
+	l.primary().outcome = o.proto()
+}
+
+// ReleaseWithOutcome is Release with an outcome.
+func (a Admin) ReleaseWithOutcome(ctx context.Context, name string, token fence.Token, o Outcome) error {
+	op := releaseOperation(0, name, token)
+	op.GetRelease().Outcome = o.proto()
+	_, err := a.c.conns.do(ctx, op)
+	return err
+}
+
+// proto makes the detail valid, because a release must not fail for it.
+func (o Outcome) proto() *pb.Outcome {
+	detail := strings.ToValidUTF8(o.Detail, "?")
+	detail = strings.ToValidUTF8(detail[:min(len(detail), maxOutcomeDetail)], "")
+	return &pb.Outcome{Succeeded: o.Succeeded, Detail: detail}
+}
+
+func workOutcome(o *pb.Outcome) *Outcome {
+	if o == nil {
+		return nil
+	}
+	return &Outcome{Succeeded: o.GetSucceeded(), Detail: o.GetDetail()}
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (o Outcome) MarshalJSON() ([]byte, error) {
+	return object(field{"succeeded", o.Succeeded}, field{"detail", o.Detail})
+}
