@@ -73,18 +73,17 @@ const (
 // severe first.
 func (r *Report) diagnose(now time.Time) {
 	r.Findings = []Finding{}
+	servers := r.byNode()
+	r.comparePeers(servers)
 	for _, s := range r.Servers {
 		r.checkServer(s, now)
 	}
-	for _, p := range r.Peers {
-		r.checkPeer(p, now)
-	}
-	servers := r.byNode()
 	for _, node := range slices.Sorted(maps.Keys(servers)) {
 		r.checkHealth(node, servers[node], now)
 	}
 	r.checkSyncTimes(servers)
 	r.reportUnseen(servers)
+	r.hasBrokenLinks = r.checkLinks(servers)
 	r.checkMembers(servers)
 	r.checkConsistency(servers)
 	r.checkIssuers(servers)
@@ -145,16 +144,6 @@ func (r *Report) majorityRuns() bool {
 	return running > r.voters()/2
 }
 
-// peerOf returns the probe result for a member's peer port, or nil if there is none.
-func (r *Report) peerOf(node string) *Peer {
-	for _, p := range r.Peers {
-		if p.Node == node {
-			return p
-		}
-	}
-	return nil
-}
-
 // removalAdvice explains how the cluster can continue without a member.
 func (r *Report) removalAdvice(node string) string {
 	const rejoin = ", and start it again with an empty directory and --join instead of --initial-cluster"
@@ -195,14 +184,14 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		}
 	}
 	_, responded := r.byNode()[about]
-	addresses, restartAdvice := s.Address, "unless it is still starting, start the server there, or correct the address"
+	restartAdvice := "unless it is still starting, start the server there, or correct the address"
 	if r.allMembersResponded() {
 		restartAdvice = "every member responded at another address, so correct this one or remove it from the endpoints. " +
 			"Never start a former member from its old data directory"
 	}
-	if p := r.peerOf(about); p != nil && p.Trouble == s.Trouble {
-		addresses += " and " + p.Address
-		restartAdvice = "check its log. Unless it is still starting, restart it with its data directory. If the directory is lost, " + r.removalAdvice(about)
+	others := ""
+	if p := r.peerOf(about); p.isCutOff() && !responded {
+		others, restartAdvice = "; "+joinNames(p.UnreachableFrom)+" cannot reach it either", r.downAdvice(about)
 	}
 	// The member is fine, and clients on this machine use it through the endpoints.
 	bypassed := !s.Endpoint && r.member(about).Healthy && r.Leader != ""
@@ -210,7 +199,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	case "":
 		r.add(Fine, about, check, "", "%s responded in %s", s.Address, s.Took)
 	case Unresolved, Unreachable:
-		says, do := fmt.Sprintf("cannot reach %s: %s", addresses, s.Why), restartAdvice
+		says, do := fmt.Sprintf("cannot reach %s: %s%s", s.Address, s.Why, others), restartAdvice
 		if s.Trouble == Unresolved {
 			says, do = fmt.Sprintf("cannot resolve %s from this machine: %s", hostOf(s.Address), s.Why), "correct the name, or this machine's DNS settings"
 		}
@@ -226,10 +215,10 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		}
 	case Silent:
 		if bypassed {
-			r.add(Hint, about, check, bypassedAdvice, noResponseFormat, addresses)
+			r.add(Hint, about, check, bypassedAdvice, noResponseFormat, s.Address)
 			break
 		}
-		fail(startingOrHungAdvice, noResponseFormat, addresses)
+		fail(startingOrHungAdvice, noResponseFormat+"%s", s.Address, others)
 	case HTTP1:
 		fail("distlock requires HTTP/2; "+noProxyAdvice, "%s responded with HTTP/1.1 (%s), so it is a web server or a proxy", s.Address, s.Why)
 	case NotHTTP2:
@@ -355,42 +344,6 @@ func isLocal(s *Server) bool {
 	return isLoopback(hostOf(s.Address)) || len(s.Hosts) > 0 && isLoopback(s.Hosts[0])
 }
 
-// peerNamePrefix precedes the node ID in a peer certificate.
-const peerNamePrefix = "distlock://peer/"
-
-func (r *Report) checkPeer(p *Peer, now time.Time) {
-	const check = "peers"
-	m := r.member(p.Node)
-	for _, s := range r.Servers {
-		if p.Trouble != "" && r.subject(s) == p.Node && s.Trouble == p.Trouble { // already reported with the client port
-			return
-		}
-	}
-	if !slices.ContainsFunc(r.Servers, func(s *Server) bool { return hostOf(s.Address) == hostOf(p.Address) }) {
-		r.checkHost(p.Node, hostOf(p.Address), p.Hosts)
-	}
-	switch {
-	case p.Trouble == "" && p.Shown == nil:
-		r.add(Fine, p.Node, check, "", "%s responds, without TLS", p.Address)
-	case p.Trouble == "":
-		r.add(Fine, p.Node, check, "", "%s responds, with TLS", p.Address)
-		if i := slices.IndexFunc(p.Shown.Names, func(name string) bool { return strings.HasPrefix(name, peerNamePrefix) }); i >= 0 && p.Shown.Names[i] != peerNamePrefix+p.Node {
-			r.add(Wrong, p.Node, "peer certificate",
-				"give the member its own --peer-cert and --peer-key; if it has none, create them with distlock cert peer "+p.Node,
-				"%s presents another member's certificate: %s", p.Address, p.Shown)
-			return
-		}
-		r.checkExpiry(p.Node, "peer certificate", p.Shown.String(), peerRenewalAdvice(p.Node), p.Shown.From, p.Shown.Ends, now)
-	case p.Trouble == Silent:
-		r.add(Wrong, p.Node, check, startingOrHungAdvice, noResponseFormat, p.Address)
-	case m.Healthy && len(r.Members) > 1:
-		r.add(Hint, p.Node, check, "no action is needed if only members should reach it, because they can", "cannot reach %s from this machine: %s", p.Address, p.Why)
-	default:
-		r.add(Wrong, p.Node, check, "if the member is running, check for a firewall or a different --peer-address. Otherwise, restart it with its data directory. If the directory is lost, "+r.removalAdvice(p.Node),
-			"cannot reach %s: %s", p.Address, p.Why)
-	}
-}
-
 func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	h := s.Health
 	if s.Status.InMemory {
@@ -456,7 +409,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 		case "files":
 			do = "raise the open file limit (ulimit -n)"
 		case "HTTP connections":
-			do = "look for clients that use too many, or raise --max-connections (HTTP gets one eighth of it)"
+			do = "look for clients that use too many, or raise --max-connections and the open file limit"
 		case "commands": // commands waiting for the log
 			do = "give the server a faster disk or CPU, or reduce the load"
 		}
@@ -465,11 +418,12 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	if len(low) > 0 {
 		r.add(Fine, node, "limits", "", "%s", strings.Join(low, ", "))
 	}
-	for _, c := range h.Certificates { // for certificates that the probe could not see
-		if p := r.peerOf(node); c.To == "members" && (p == nil || p.Shown == nil) {
-			r.checkExpiry(node, "peer certificate", "as reported by the member", peerRenewalAdvice(node), time.Time{}, c.Ends, now)
+	for _, c := range h.Certificates {
+		if c.To == "members" {
+			r.checkExpiry(node, "peer certificate", "as reported by the member", peerRenewalAdvice(node), c.From, c.Ends, now)
 		}
 	}
+	r.checkRefusals(h)
 }
 
 // formatDuration formats a duration with two significant digits.
@@ -537,10 +491,8 @@ func (r *Report) checkMembers(servers map[string]*Server) {
 		case s != nil && s.diskFailed(): // the disk finding explains why it lags or does not respond
 		case m.Healthy:
 			r.add(Fine, m.ID, "member", "", "%s, %d log entries behind", role, furthest-m.AppliedIndex)
-		case m.Version != "": // it responds
+		case m.Version != "": // otherwise checkLinks has reported it
 			r.add(Wrong, m.ID, "member", "wait; if it does not catch up, its disk or network is too slow", "%s, %d log entries behind", role, furthest-m.AppliedIndex)
-		case r.peerOf(m.ID) == nil || r.peerOf(m.ID).Trouble == "": // otherwise the peer port finding explains it
-			r.add(Wrong, m.ID, "member", "check that the members can reach each other's --peer-address and trust each other's certificates; their logs give the reason", "%s, does not respond to the other members", role)
 		}
 	}
 	switch {
@@ -564,6 +516,8 @@ func (r *Report) reportNoLeader(stuckVoter string) {
 	switch {
 	case stuckVoter != "":
 		do = "fix the disk of " + stuckVoter + ", the only voter; no locks are granted until then"
+	case r.hasBrokenLinks && r.majorityRuns():
+		do = "repair the connections between the members; no locks are granted until a majority can reach each other"
 	case !r.majorityRuns():
 		do = fmt.Sprintf("restart members until %d voters are running; no locks are granted until then. %s", r.voters()/2+1, moved)
 	case slowVoter:
@@ -606,13 +560,10 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 			break
 		}
 	}
-	versions, policies, issuers := byMember{}, byMember{}, byMember{}
+	versions, policies := byMember{}, byMember{}
 	for _, m := range r.Members {
 		if m.Version != "" { // it responds
 			versions[m.ID], policies[m.ID] = m.Version, m.Policy
-		}
-		if p := r.peerOf(m.ID); p != nil && p.Shown != nil {
-			issuers[m.ID] = p.Shown.Issuer
 		}
 	}
 	const everywhere = "the same on all members: %s"
@@ -625,9 +576,6 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 		r.add(Wrong, Cluster, "policy", "give all members the same policy file", "the members have different policies: %s", list)
 	} else if list != "" {
 		r.add(Fine, Cluster, "policy", "", everywhere, list)
-	}
-	if list, ok := issuers.same(); !ok {
-		r.add(Hint, Cluster, "peer certificate", "make sure that every --peer-ca file contains all of these CAs, as during a CA rotation", "the peer certificates are signed by different CAs: %s", list)
 	}
 	clusters, answers := make(map[string]bool), []string(nil)
 	for _, s := range r.Servers { // by address, because two clusters may use the same node IDs
@@ -651,8 +599,8 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 			byStart[[2]uint64{h.DigestBegun, h.DigestIndex}] = true
 		}
 	}
-	if list, ok := leaders.same(); !ok {
-		r.add(Wrong, Cluster, "leader", "try again in a moment; if this persists, some members cannot reach each other", "the members report different leaders: %s", list)
+	if list, ok := leaders.same(); !ok && !r.hasBrokenLinks {
+		r.add(Wrong, Cluster, "leader", "try again in a moment, because an election may be under way; if this persists, read their logs", "the members report different leaders: %s", list)
 	}
 	switch list, ok := digests.same(); {
 	case len(byStart) != 1: // nothing to compare

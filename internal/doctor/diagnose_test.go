@@ -32,17 +32,45 @@ func healthyReport() *Report {
 		r.Servers = append(r.Servers, &Server{
 			Address: m.ClientAddress, Endpoint: true, Hosts: []string{"10.0.0." + m.ID[1:]}, Nodes: []string{m.ID}, Took: "1ms",
 			Shown:  shown(m.ID + ".example"),
-			Status: &client.Status{NodeID: m.ID, ClusterID: "c", Leader: "n1", Term: 7, Version: "v1.0.0", Members: members, Settings: settings},
+			Status: &client.Status{NodeID: m.ID, ClusterID: "c", Leader: "n1", Term: 7, Version: "v1.0.0", Members: slices.Clone(members), Settings: settings},
 			Health: &client.Health{
-				NodeID: m.ID, Digest: "d", DigestIndex: 100, DigestBegun: 1,
+				NodeID: m.ID, Time: now, Digest: "d", DigestIndex: 100, DigestBegun: 1,
 				Usage: []client.Usage{{Of: "leases", Used: 1, Most: 100}, {Of: "files", Used: 50, Most: 100}},
 				Disk:  &client.Disk{FreeBytes: 50 << 30, TotalBytes: 100 << 30, SyncMedian: time.Millisecond, SyncP99: 3 * time.Millisecond, Syncs: 1000},
 			},
 		})
-		r.Peers = append(r.Peers, &Peer{Node: m.ID, Address: m.PeerAddress, Shown: shown("distlock://peer/" + m.ID)})
 	}
 	r.updateMembers()
 	return r
+}
+
+// cut makes members report that they cannot reach another.
+func cut(r *Report, to int, from ...int) {
+	for _, i := range from {
+		m := &r.Servers[i].Status.Members[to]
+		*m = client.Member{ID: m.ID, PeerAddress: m.PeerAddress, Role: m.Role, Leader: m.Leader, Trouble: "timed out"}
+	}
+	r.updateMembers()
+}
+
+func stop(r *Report, i int, trouble Trouble) {
+	r.Servers[i] = &Server{Address: r.Servers[i].Address, Endpoint: true, Trouble: trouble, Why: "connection refused"}
+}
+
+func setPeerCertificate(r *Report, from, ends time.Time) {
+	r.Servers[0].Health.Certificates = []client.ShownCertificate{{To: "members", From: from, Ends: ends}}
+}
+
+func setRefused(r *Report, reason string, ago time.Duration) {
+	r.Servers[0].Health.RefusedPrincipals = []client.Refusals{
+		{Count: 3, Since: now.Add(-2 * ago), LastAt: now.Add(-ago), Reason: reason, Name: "a", Owner: "app1", Principal: "token:batch"},
+	}
+}
+
+func setCap(r *Report, used, refused uint64) {
+	owners := []client.OwnerUsage{{Owner: "leaky", Used: used}}
+	r.Servers[0].Health.Caps = []client.CapReached{{Principal: "token:batch", Cap: "max-leases", Used: used, Most: 5, Owners: owners, Refused: refused}}
+	setRefused(r, "RESOURCE_EXHAUSTED", time.Second)
 }
 
 // TestDiagnose checks that each fault produces the expected findings and no others.
@@ -53,29 +81,51 @@ func TestDiagnose(t *testing.T) {
 	}{
 		"nothing": {func(*Report) {}, nil},
 		"a member that is down": {func(r *Report) {
-			r.Servers[2].Status, r.Servers[2].Health, r.Servers[2].Nodes = nil, nil, nil
-			r.Servers[2].Trouble, r.Servers[2].Why = Unreachable, "connection refused"
-			r.Peers[2] = &Peer{Node: "n3", Address: "n3.example:50052", Trouble: Unreachable, Why: "connection refused"}
-			for _, s := range r.Servers[:2] {
-				s.Status.Members = append([]client.Member{}, s.Status.Members...)
-				s.Status.Members[2] = client.Member{ID: "n3", PeerAddress: "n3.example:50052", Role: "voter"}
+			stop(r, 2, Unreachable)
+			cut(r, 2, 0, 1)
+		}, []string{"wrong n3 clients cannot reach n3.example:50051: connection refused; n1 and n2 cannot reach it either"}},
+		"a member that is down, and not among the endpoints": {func(r *Report) {
+			r.Servers = r.Servers[:2]
+			cut(r, 2, 0, 1)
+		}, []string{"wrong n3 peers n1 and n2 cannot reach n3 at n3.example:50052: timed out"}},
+		"followers that cannot reach the leader": {func(r *Report) { cut(r, 0, 1, 2) },
+			[]string{"wrong n1 peers n2 and n3 cannot reach n1 at n1.example:50052: timed out"}},
+		"older followers that cannot reach the leader": {func(r *Report) {
+			cut(r, 0, 1, 2)
+			r.Servers[1].Status.Members[0].Trouble, r.Servers[2].Status.Members[0].Trouble = "", ""
+		}, []string{"wrong n1 peers n2 and n3 cannot reach n1 at n1.example:50052: no response"}},
+		"a firewall that stops only new connections": {func(r *Report) { r.Servers[2].Status.Members[1].Trouble = "timed out" },
+			[]string{"wrong n2 peers n3 cannot reach n2"}},
+		"a member that cannot dial": {func(r *Report) {
+			cut(r, 0, 2)
+			cut(r, 1, 2)
+		}, []string{"wrong n3 peers n3 cannot reach n1 and n2: timed out"}},
+		"an isolated member": {func(r *Report) {
+			r.Servers[2].Status.Leader = ""
+			r.Servers[0].Status.Settings.Compared = []string{"n1", "n2"}
+			cut(r, 0, 2)
+			cut(r, 1, 2)
+			cut(r, 2, 0, 1)
+		}, []string{"wrong n3 peers n1 and n2 cannot reach n3 at n3.example:50052: timed out; n3 cannot reach n1 and n2"}},
+		"a principal at its cap":          {func(r *Report) { setCap(r, 5, 3) }, []string{`wrong cluster caps token:batch has 5 of at most 5 leases, of which the owner "leaky" has 5`}},
+		"a principal that was at its cap": {func(r *Report) { setCap(r, 4, 3) }, []string{"hint cluster caps refused requests: 3"}},
+		"a cap that refuses nothing":      {func(r *Report) { setCap(r, 5, 0) }, []string{"hint cluster caps 5 of at most 5"}},
+		"a denied principal": {func(r *Report) { setRefused(r, "PERMISSION_DENIED", time.Hour) },
+			[]string{"hint cluster refusals to app1 (token:batch), because the policy does not allow the request"}},
+		"a principal that was denied long ago": {func(r *Report) { setRefused(r, "PERMISSION_DENIED", 2*time.Hour) }, nil},
+		"a rate limit":                         {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", time.Second) }, []string{"hint cluster refusals a cap or limit"}},
+		"a cap that has been raised":           {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", 2*time.Minute) }, nil},
+		"a hot loop": {func(r *Report) {
+			r.Servers[0].Health.RefusedLocks = []client.Refusals{
+				{Name: "hot", LastMinute: 9000, Reason: "LOCK_HELD", Owner: "app1"}, {Name: "cron", LastMinute: 2, Reason: "LOCK_HELD"},
 			}
-			r.updateMembers()
-		}, []string{"wrong n3 clients cannot reach n3.example:50051 and n3.example:50052: connection refused"}},
+		}, []string{`hint cluster refusals lock "hot" was refused about 9000 times in the last minute, last to app1`}},
 		"a node that waits to be added": {func(r *Report) {
 			r.Servers = append(r.Servers, &Server{Address: "n4.example:50051", Endpoint: true, Nodes: []string{"n4"}, Status: &client.Status{NodeID: "n4"}})
 			r.updateMembers()
 		}, []string{"wrong n4 member not a member of a cluster yet"}},
 		"a member that is behind": {func(r *Report) { r.Members[1].Healthy, r.Members[1].AppliedIndex = false, 10 },
 			[]string{"wrong n2 member 90 log entries behind"}},
-		"a member that the others do not trust": {func(r *Report) {
-			r.Members[1].Healthy, r.Members[1].Version = false, ""
-			r.Peers[1].Shown.Issuer = "another"
-		}, []string{"hint cluster peer certificate n1 ca, n2 another, n3 ca", "wrong n2 member does not respond to the other members"}},
-		"peer ports behind a firewall": {func(r *Report) {
-			r.Peers[1] = &Peer{Node: "n2", Address: "n2.example:50052", Trouble: Unreachable, Why: "timed out"}
-		},
-			[]string{"hint n2 peers cannot reach n2.example:50052 from this machine"}},
 		"only one member is reachable": {func(r *Report) {
 			r.Servers[0] = &Server{Address: "n1.example:50051", Trouble: Unreachable, Why: "timed out"}
 			r.Servers[1] = &Server{Address: "n2.example:50051", Trouble: Silent}
@@ -124,8 +174,9 @@ func TestDiagnose(t *testing.T) {
 			r.Servers = append(r.Servers, &Server{Address: "n1.example:50052", Endpoint: true, Trouble: NotHTTP2})
 		}, []string{"wrong n1.example:50052 clients n1.example:50052 is the peer address of n1"}},
 		"a member that hangs": {func(r *Report) {
-			r.Servers[2].Trouble, r.Peers[2].Trouble = Silent, Silent
-		}, []string{"wrong n3 clients connections to n3.example:50051 and n3.example:50052 are accepted but get no response"}},
+			stop(r, 2, Silent)
+			cut(r, 2, 0, 1)
+		}, []string{"wrong n3 clients connections to n3.example:50051 are accepted but get no response; n1 and n2 cannot reach it either"}},
 		"a disk that hangs": {func(r *Report) {
 			r.Servers[0].Health.DiskTrouble = "the disk is stalled: a write has taken 3s so far"
 			for _, s := range r.Servers {
@@ -143,19 +194,14 @@ func TestDiagnose(t *testing.T) {
 		"a clock that is behind":            {func(r *Report) { r.Servers[0].ahead = -90 * time.Second }, []string{"hint n1 clock 1m30s behind"}},
 		"a certificate about to expire": {func(r *Report) { r.Servers[0].Shown.Ends = now.AddDate(0, 0, 3) },
 			[]string{"wrong n1 certificate expires on 2027-01-13, in 3 days; for n1.example, signed by ca"}},
-		"a certificate that expires soon": {func(r *Report) { r.Peers[0].Shown.Ends = now.AddDate(0, 0, 20) }, []string{"hint n1 peer certificate in 20 days"}},
-		"a new short-lived certificate": {func(r *Report) { r.Peers[0].Shown.From, r.Peers[0].Shown.Ends = now, now.Add(24*time.Hour) },
-			[]string{"hint n1 peer certificate in 24 hours"}},
-		"a certificate that only the server reports": {func(r *Report) {
-			r.Peers[0] = &Peer{Node: "n1", Trouble: Unreachable}
-			r.Servers[0].Health.Certificates = []client.ShownCertificate{{To: "members", Ends: now.Add(-time.Hour)}}
-		}, []string{"wrong n1 peer certificate expired on", "hint n1 peers from this machine"}},
-		"another member's certificate": {func(r *Report) { r.Peers[0].Shown.Names = []string{"distlock://peer/n2"} },
-			[]string{"wrong n1 peer certificate another member's certificate"}},
-		"an expired certificate":  {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid only from"}},
-		"an unknown CA":           {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not a trusted CA"}},
-		"another name":            {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not valid for n1.example"}},
-		"a proxy in front of all": {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 respond there"}},
+		"a certificate that expires soon": {func(r *Report) { setPeerCertificate(r, now.AddDate(-1, 0, 0), now.AddDate(0, 0, 20)) },
+			[]string{"hint n1 peer certificate in 20 days"}},
+		"a new short-lived certificate": {func(r *Report) { setPeerCertificate(r, now, now.Add(24*time.Hour)) }, []string{"hint n1 peer certificate in 24 hours"}},
+		"an expired peer certificate":   {func(r *Report) { setPeerCertificate(r, time.Time{}, now.Add(-time.Hour)) }, []string{"wrong n1 peer certificate expired on"}},
+		"an expired certificate":        {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid only from"}},
+		"an unknown CA":                 {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not a trusted CA"}},
+		"another name":                  {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not valid for n1.example"}},
+		"a proxy in front of all":       {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 respond there"}},
 		"one name for several members": {func(r *Report) {
 			s := *r.Servers[0]
 			s.Address, s.Nodes, s.Shown = "all.example:50051", []string{"n1", "n2"}, nil
@@ -164,8 +210,6 @@ func TestDiagnose(t *testing.T) {
 		"another member's address": {func(r *Report) { r.Servers[0].Status.NodeID = "n2" }, []string{"wrong n1 names n2 responds there"}},
 		"a name that resolves to loopback": {func(r *Report) { r.Servers[0].Hosts = []string{"127.0.1.1"} },
 			[]string{"hint n1 names n1.example resolves to a loopback address on this machine (127.0.1.1)"}},
-		"a peer name that resolves to loopback": {func(r *Report) { r.Peers[0].Address, r.Peers[0].Hosts = "one:50052", []string{"127.0.1.1"} },
-			[]string{"hint n1 names one resolves to a loopback address on this machine (127.0.1.1)"}},
 		"a proxy in the environment": {func(r *Report) { r.Servers[0].Proxy = "proxy:3128" }, []string{"hint n1 proxy proxy:3128"}},
 		"an advertised loopback address": {func(r *Report) {
 			r.Members[0].ClientAddress = "127.0.0.1:50051"
@@ -284,7 +328,7 @@ func TestAdviceWithMembersDown(t *testing.T) {
 			r.Members[i].SyncTime = c.sync
 			if i >= c.running {
 				r.Members[i] = client.Member{ID: m.ID, PeerAddress: m.PeerAddress, Role: m.Role}
-				r.Peers[i] = &Peer{Node: m.ID, Address: m.PeerAddress, Trouble: Unreachable, Why: "connection refused"}
+				r.Servers[0].Status.Members[i] = r.Members[i]
 			}
 		}
 		r.diagnose(now)

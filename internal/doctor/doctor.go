@@ -1,12 +1,13 @@
 // Package doctor diagnoses a cluster from the machine where it runs.
 //
 // Examine probes the endpoints, then the members that they report, all concurrently,
-// and records one Server per client port and one Peer per peer port. Report.diagnose turns
+// and records one Server per client port. Report.diagnose turns
 // these into Findings, each of which says what is wrong and what to do. The examination
 // finishes within Config.Within even if a server hangs.
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"net"
@@ -40,6 +41,8 @@ type Report struct {
 	Members   []client.Member `json:"members"` // as reported by the most up-to-date member
 	Servers   []*Server       `json:"servers"`
 	Peers     []*Peer         `json:"peers"`
+
+	hasBrokenLinks bool // some running members cannot reach each other, which explains other symptoms
 }
 
 // Server is the result of probing a client address.
@@ -92,16 +95,6 @@ func (s *Server) dataDirGone() bool {
 	return s.diskFailed() && strings.Contains(s.Health.DiskTrouble, "was removed, moved or replaced")
 }
 
-// Peer is the result of probing a member's peer port.
-type Peer struct {
-	Node    string   `json:"node"`
-	Address string   `json:"address"`
-	Hosts   []string `json:"hosts"`
-	Trouble Trouble  `json:"trouble"`
-	Why     string   `json:"why"`
-	Shown   *Shown   `json:"shown,omitempty"` // nil without TLS
-}
-
 // Shown describes a certificate that a server presented.
 type Shown struct {
 	Names  []string  `json:"names"`
@@ -151,12 +144,12 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	r := &Report{Members: []client.Member{}}
 	// A member without a leader takes a second to report that.
 	roundTimeout := max(cfg.Within/4, min(cfg.Within/2, 2*time.Second))
-	r.Servers, _ = x.probe(ctx, roundTimeout, cfg.Endpoints, nil)
+	r.Servers = x.probe(ctx, roundTimeout, cfg.Endpoints)
 	for _, s := range r.Servers {
 		s.Endpoint = true
 	}
 	r.updateMembers()
-	// Probe the members that are not among the endpoints, and all peer ports.
+	// Probe the members that are not among the endpoints.
 	var others []string
 	for _, m := range r.Members {
 		known := slices.ContainsFunc(r.Servers, func(s *Server) bool { return s.Address == m.ClientAddress })
@@ -164,12 +157,10 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 			others = append(others, m.ClientAddress)
 		}
 	}
-	peered := slices.DeleteFunc(slices.Clone(r.Members), func(m client.Member) bool { return m.PeerAddress == "" })
-	servers, peers := x.probe(ctx, roundTimeout, others, peered)
-	for _, s := range servers {
+	for _, s := range x.probe(ctx, roundTimeout, others) {
 		s.disownUnlessIn(r.ClusterID)
+		r.Servers = append(r.Servers, s)
 	}
-	r.Servers, r.Peers = append(r.Servers, servers...), peers
 	r.updateMembers()
 	x.recheck(ctx, r)
 	r.updateMembers()
@@ -178,26 +169,28 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	return r, nil
 }
 
-// probe examines client addresses and the members' peer ports concurrently.
-func (x *examiner) probe(ctx context.Context, timeout time.Duration, addresses []string, members []client.Member) ([]*Server, []*Peer) {
+// probe examines client addresses concurrently.
+func (x *examiner) probe(ctx context.Context, timeout time.Duration, addresses []string) []*Server {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	servers, peers := make([]*Server, len(addresses)), make([]*Peer, len(members))
+	servers := make([]*Server, len(addresses))
 	var group sync.WaitGroup
 	for i, address := range addresses {
 		group.Go(func() { servers[i] = x.probeServer(ctx, address) })
 	}
-	for i, m := range members {
-		group.Go(func() { peers[i] = x.probePeer(ctx, m.ID, m.PeerAddress) })
-	}
 	group.Wait()
-	return servers, peers
+	return servers
 }
 
-// bestInformed returns the most up-to-date server, or nil if none responded.
+// bestInformed returns the most up-to-date server, or nil if none responded. It prefers the leader,
+// which knows best how far behind the others are.
 func (r *Report) bestInformed() (best *Server) {
 	for _, s := range r.Servers {
-		if s.Status != nil && (best == nil || s.Status.NewerThan(*best.Status)) {
+		if s.Status == nil {
+			continue
+		}
+		leads := s.Status.Leader == s.node()
+		if best == nil || s.Status.NewerThan(*best.Status) || (leads && s.Status.Term == best.Status.Term) {
 			best = s
 		}
 	}
@@ -211,8 +204,11 @@ func (r *Report) updateMembers() {
 		return
 	}
 	r.Leader, r.ClusterID, r.Members = best.Status.Leader, best.Status.ClusterID, slices.Clone(best.Status.Members)
-	// The cluster does not know the client address of a member that it cannot reach. Infer it: the
-	// member may have responded to a probe, or be the only unclaimed endpoint on its host.
+	// A server does not know the client address of a member that it cannot reach. Infer it: another server may
+	// know it, or the member may have responded to a probe, or be the only unclaimed endpoint on its host.
+	for i, m := range r.Members {
+		r.Members[i].ClientAddress = cmp.Or(m.ClientAddress, r.reportedAddress(m.ID))
+	}
 	lacksAddress := func(m client.Member) bool { return m.ClientAddress == "" }
 	for i, m := range r.Members {
 		if !lacksAddress(m) {
@@ -233,6 +229,21 @@ func (r *Report) updateMembers() {
 	}
 }
 
+// reportedAddress returns a member's client address according to any server of the cluster, or "".
+func (r *Report) reportedAddress(node string) string {
+	for _, s := range r.Servers {
+		if s.Status == nil || s.Status.ClusterID != r.ClusterID {
+			continue
+		}
+		for _, m := range s.Status.Members {
+			if m.ID == node && m.ClientAddress != "" {
+				return m.ClientAddress
+			}
+		}
+	}
+	return ""
+}
+
 // byNode returns one Server for each member that responded. If a member has several addresses, it
 // prefers one with Health.
 func (r *Report) byNode() map[string]*Server {
@@ -247,6 +258,7 @@ func (r *Report) byNode() map[string]*Server {
 
 // recheck queries servers again if their responses date from different moments and cannot be
 // compared. It fetches the digests at a common log index, and rereads the leader during an election.
+// It also confirms that a server cannot reach another, which may only have been slow.
 func (x *examiner) recheck(ctx context.Context, r *Report) {
 	servers := r.byNode()
 	lowestIndex, leaders := uint64(0), make(map[string]bool)
@@ -259,7 +271,8 @@ func (x *examiner) recheck(ctx context.Context, r *Report) {
 	var group sync.WaitGroup
 	for _, s := range servers {
 		digest := s.Health != nil && s.Health.Digest != "" && s.Health.DigestIndex != lowestIndex
-		if !digest && len(leaders) < 2 {
+		needsStatus := len(leaders) > 1 || s.cannotReachAll()
+		if !digest && !needsStatus {
 			continue
 		}
 		group.Go(func() {
@@ -274,7 +287,7 @@ func (x *examiner) recheck(ctx context.Context, r *Report) {
 					s.Health.Digest, s.Health.DigestIndex, s.Health.DigestBegun = h.Digest, h.DigestIndex, h.DigestBegun
 				}
 			}
-			if len(leaders) > 1 {
+			if needsStatus {
 				if status, err := c.Admin().Status(ctx); err == nil {
 					s.Status = &status
 				}

@@ -276,26 +276,6 @@ func describe(c *x509.Certificate) *Shown {
 	return &Shown{Names: pki.Names(c), Issuer: c.Issuer.CommonName, From: c.NotBefore.UTC(), Ends: c.NotAfter.UTC(), leaf: c}
 }
 
-// probePeer examines a member's peer port. It only attempts a TLS handshake, which the member
-// treats as a stray connection and ignores.
-func (x *examiner) probePeer(ctx context.Context, node, address string) *Peer {
-	p := &Peer{Node: node, Address: address}
-	var err error
-	if p.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
-		p.Trouble, p.Why = Unresolved, rootCause(err)
-		return p
-	}
-	conn, err := x.connect(ctx, address)
-	if err != nil {
-		p.Trouble, p.Why = Unreachable, rootCause(err)
-		return p
-	}
-	if p.Shown, err = fetchCertificate(ctx, conn, address); err != nil && classifyConnError(err) == Silent {
-		p.Trouble, p.Why = Silent, rootCause(err)
-	}
-	return p // a peer port without TLS closes the connection
-}
-
 // classifyConnError classifies the failure of an established connection. NotHTTP2 means that the
 // server is not a distlock server.
 func classifyConnError(err error) Trouble {

@@ -81,7 +81,7 @@ func (r *Report) checkSettings(servers map[string]*Server) {
 	}
 	var skipped []string
 	for _, m := range r.Members {
-		if m.Version != "" && !slices.Contains(compared, m.ID) {
+		if m.Version != "" && !slices.Contains(compared, m.ID) && len(r.peerOf(m.ID).UnreachableFrom) == 0 {
 			skipped = append(skipped, m.ID)
 		}
 	}

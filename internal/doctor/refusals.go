@@ -1,0 +1,110 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/proto/reason"
+)
+
+const (
+	// hotLoop is how many refusals a minute suggest that a client retries without a pause.
+	hotLoop = 600
+	// recentRefusal is how long a principal's last refusal is reported. It covers an hourly job.
+	recentRefusal = time.Hour + 5*time.Minute
+)
+
+// refusalCauses explains the reasons of refusals.
+var refusalCauses = map[string]string{
+	reason.LockHeld:          "the lock was not free",
+	reason.WaitTimeout:       "its wait timed out",
+	reason.PermissionDenied:  "the policy does not allow the request",
+	reason.ResourceExhausted: "a cap or limit was reached",
+	reason.InvalidArgument:   "it asked for a longer time than the policy allows",
+	reason.HoldLimit:         "its TTL exceeds the policy's maximum hold time",
+	reason.LimitDisagrees:    "its limit or slots differ from those of the lock",
+	reason.Deadlock:          "waiting would have deadlocked",
+	reason.DeadlockUnknown:   "a deadlock could not be ruled out",
+}
+
+// DescribeRefusals says how often a lock was refused, and to whom. The result contains the client's text.
+func DescribeRefusals(r client.Refusals, formatTime func(time.Time) string) string {
+	text := fmt.Sprintf("refused once, at %s,", formatTime(r.LastAt))
+	if r.Count > 1 {
+		text = fmt.Sprintf("refused %d times since %s, last at %s", r.Count, formatTime(r.Since), formatTime(r.LastAt))
+	}
+	return fmt.Sprintf("%s to %s, because %s", text, refusedClient(r), cmp.Or(refusalCauses[r.Reason], r.Reason))
+}
+
+func refusedClient(r client.Refusals) string {
+	switch {
+	case r.Principal == "" || r.Principal == "anonymous":
+		return cmp.Or(r.Owner, "an unnamed client")
+	case r.Owner == "":
+		return r.Principal
+	}
+	return r.Owner + " (" + r.Principal + ")"
+}
+
+// checkRefusals reports the clients that the leader is refusing for more than normal contention.
+func (r *Report) checkRefusals(h *client.Health) {
+	for _, c := range h.Caps {
+		r.reportCap(c)
+	}
+	formatTime := func(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
+	for _, p := range h.RefusedPrincipals {
+		isExplained := p.Reason == reason.ResourceExhausted && slices.ContainsFunc(h.Caps, func(c client.CapReached) bool { return c.Principal == p.Principal })
+		limit := recentRefusal
+		if p.Reason == reason.ResourceExhausted { // the cap would be listed if it were still a problem
+			limit = time.Minute
+		}
+		if isExplained || h.Time.Sub(p.LastAt) > limit {
+			continue
+		}
+		what := "a lease"
+		if p.Name != "" {
+			what = fmt.Sprintf("lock %q", p.Name)
+		}
+		r.add(Hint, Cluster, "refusals", refusalAdvice(p), "requests were %s; the last was for %s", DescribeRefusals(p, formatTime), what)
+	}
+	for _, k := range h.RefusedLocks {
+		if k.LastMinute >= hotLoop && k.Reason == reason.LockHeld {
+			r.add(Hint, Cluster, "refusals", "if that client retries in a loop, make it wait for the lock instead",
+				"lock %q was refused about %d times in the last minute, last to %s", k.Name, k.LastMinute, refusedClient(k))
+		}
+	}
+}
+
+func refusalAdvice(p client.Refusals) string {
+	switch p.Reason {
+	case reason.PermissionDenied:
+		return "correct the client's lock name or credentials, or allow " + p.Principal + " to acquire the lock in the policy"
+	case reason.ResourceExhausted:
+		return "slow the client down, or raise the limit that its error names, such as requests-per-second in the policy"
+	}
+	return "correct the client's request; its error has the details"
+}
+
+func (r *Report) reportCap(c client.CapReached) {
+	var owners []string
+	for _, o := range c.Owners {
+		owners = append(owners, fmt.Sprintf("%q has %d", o.Owner, o.Used))
+	}
+	says := fmt.Sprintf("%s has %d of at most %d %s", c.Principal, c.Used, c.Most, strings.TrimPrefix(c.Cap, "max-"))
+	if len(owners) > 0 {
+		says += ", of which the owner " + strings.Join(owners, ", ")
+	}
+	result := Hint
+	if c.Refused > 0 {
+		says += fmt.Sprintf("; refused requests: %d", c.Refused)
+	}
+	if c.Refused > 0 && c.Used >= c.Most {
+		result = Wrong
+	}
+	do := "list its leases with distlock lease ls --principal " + c.Principal + ", and stop the owners that leak them; or raise " + c.Cap + " in the policy"
+	r.add(result, Cluster, "caps", do, "%s", says)
+}
