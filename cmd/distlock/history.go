@@ -68,14 +68,14 @@ func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
 	case f.at.Text == "" && len(args) == 0 && !f.prefix:
 		return cmdline.Usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks")
 	case f.at.Text == "" && f.until.Text != "" && f.since.First.After(f.until.Last):
-		return cmdline.Usage("--since (%s) is after --until (%s): give --since the earlier time", cmdline.LocalTime(f.since.First), cmdline.LocalTime(f.until.Last))
+		return cmdline.Usage("--since (%s) is after --until (%s): give --since the earlier time", f.since.Describe(), cmdline.LocalTime(f.until.Last))
 	case f.at.Text == "" && f.prefix:
 	case f.at.Text == "":
 		return cmdline.ExactArgs("NAME")(cmd, args)
 	case f.since.Text != "" || f.until.Text != "" || cmd.Flags().Changed("limit"):
 		return cmdline.Usage("--at cannot be combined with --since, --until or --limit: ask for an instant or for a period")
 	case f.at.First.After(time.Now()):
-		return cmdline.Usage("--at is in the future (%s): pass an earlier time", cmdline.LocalTime(f.at.First))
+		return cmdline.Usage("--at is in the future (%s): pass an earlier time", f.at.Describe())
 	}
 	return cmdline.AtMostOneArg("PREFIX")(cmd, args)
 }
@@ -132,7 +132,22 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	if last.count == 0 && !wasClosed && !f.prefix && isTable {
 		f.suggestPrefix(cmd.Context(), c, name, span)
 	}
+	if isTable && !isInstant && !f.prefix {
+		showRefusalsDuring(cmd, c, name, span, f.readOptions())
+	}
 	return nil
+}
+
+// showRefusalsDuring adds a lock's refusals if they overlap a period, because they leave no entry.
+func showRefusalsDuring(cmd *cobra.Command, c *client.Client, name string, span cmdline.TimeSpan, opts []client.ReadOption) {
+	k, err := c.Get(cmd.Context(), name, opts...)
+	if err != nil || k.Refusals == nil { // the history is complete without them
+		return
+	}
+	beganLater := !span.Last.IsZero() && k.Refusals.Since.After(span.Last)
+	if !beganLater && !k.Refusals.LastAt.Before(span.First) {
+		writeRefusals(cmd.OutOrStdout(), k.Refusals)
+	}
 }
 
 func (f *historyFlags) options(span cmdline.TimeSpan, limit int, isPrefix bool) []client.HistoryOption {

@@ -397,10 +397,23 @@ func describeEnd(e historyRow) string {
 		return "still holds"
 	case e.Token == 0 && e.Cause == client.CauseReleased:
 		return "gave up"
+	case e.Outcome != nil:
+		return describeOutcome(*e.Outcome) + attribution(e, "", e.ByPrincipal, "")
 	}
 	text := string(e.Cause) + attribution(e, e.By, e.ByPrincipal, e.Reason)
 	if e.Token == 0 {
 		text += " while waiting"
+	}
+	return text
+}
+
+func describeOutcome(o client.Outcome) string {
+	text := "failed"
+	if o.Succeeded {
+		text = "succeeded"
+	}
+	if o.Detail != "" {
+		text += ": " + o.Detail
 	}
 	return text
 }

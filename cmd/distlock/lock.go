@@ -16,6 +16,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/doctor"
 )
 
 func lockCommand() *cobra.Command {
@@ -106,6 +107,14 @@ func showLock(w io.Writer, k client.LockInfo) {
 	}
 	output.ShowMore(w, k.HolderCount-len(k.Holders), "holding")
 	output.ShowMore(w, k.WaiterCount-len(k.Waiters), "waiting")
+	writeRefusals(w, k.Refusals)
+}
+
+// writeRefusals prints a line about a lock's refusals, unless r is nil.
+func writeRefusals(w io.Writer, r *client.Refusals) {
+	if r != nil {
+		fmt.Fprintln(w, output.Printable(doctor.DescribeRefusals(*r, cmdline.LocalTime)))
+	}
 }
 
 // holdRemaining formats the time until the first of the holders reaches its maximum hold time. It
@@ -333,6 +342,9 @@ func showEvent(w io.Writer, e client.Event) {
 	}
 	if e.Owner != "" {
 		fmt.Fprintf(w, " %s", output.Printable(e.Owner))
+	}
+	if e.Outcome != nil {
+		fmt.Fprintf(w, ", %s", output.Printable(describeOutcome(*e.Outcome)))
 	}
 	if e.HandedOverBy != 0 {
 		fmt.Fprintf(w, ", handed over by token %d", e.HandedOverBy)

@@ -27,17 +27,25 @@ type releaseFlags struct {
 	force, ask, yes bool
 	within          time.Duration
 	by, reason      string
+	outcome, detail string
 }
 
-const defaultWithin = 30 * time.Second
+const (
+	defaultWithin = 30 * time.Second
+	maxDetail     = 256
+)
 
 func releaseCommand() *cobra.Command {
 	f := &releaseFlags{}
 	cmd := &cobra.Command{
 		Use: "release NAME", Short: "Release a lock by its token", Args: cmdline.ExactArgs("NAME"),
-		Example: `  distlock lock release orders/42 --token 17`,
-		RunE:    f.run(f.release),
+		Example: `  distlock lock release orders/42 --token 17
+  distlock lock release nightly --token 18 --outcome failed --detail "disk full"`,
+		RunE: f.run(f.release),
 	}
+	cmd.Flags().StringVar(&f.outcome, "outcome", "", "how the work ended, for the history and the metrics: succeeded or failed")
+	cmd.Flags().StringVar(&f.detail, "detail", "", "with --outcome, a text of at most 256 bytes")
+	cmdline.CompleteFlag(cmd, "outcome", "succeeded", "failed")
 	cmd.Flags().Uint64Var(&f.token, "token", 0, "fencing token of the hold; required unless you use --ask or --force")
 	cmd.Flags().BoolVar(&f.force, "force", false, "the same as 'distlock lock break'")
 	cmd.Flags().BoolVar(&f.ask, "ask", false, "the same as 'distlock lock recall'")
@@ -102,6 +110,14 @@ func (f *releaseFlags) check() error {
 		return cmdline.Usage("--token must be a fencing token, which is never 0")
 	case isPlain && f.by != "":
 		return cmdline.Usage("--by requires --ask or --force")
+	case f.outcome != "" && f.outcome != "succeeded" && f.outcome != "failed":
+		return cmdline.Usage("--outcome must be succeeded or failed, got %.40q; put other text in --detail", f.outcome)
+	case f.outcome != "" && !isPlain:
+		return cmdline.Usage("--outcome cannot be combined with --ask or --force; use --reason")
+	case f.detail != "" && f.outcome == "":
+		return cmdline.Usage("--detail requires --outcome succeeded or --outcome failed")
+	case len(f.detail) > maxDetail:
+		return cmdline.Usage("--detail must be at most %d bytes, got %d", maxDetail, len(f.detail))
 	}
 	return nil
 }
@@ -125,10 +141,13 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 	if cmd.Name() == "break" {
 		verb = "broke"
 	}
-	if f.force {
+	switch {
+	case f.force:
 		f.announceContext(fmt.Sprintf("breaking lock %q", name))
 		released, err = forceRelease(ctx, c, name, client.BreakRequest{Token: token, By: f.by, Reason: f.reason}, f.yes)
-	} else {
+	case f.outcome != "":
+		err = c.Admin().ReleaseWithOutcome(ctx, name, token, client.Outcome{Succeeded: f.outcome == "succeeded", Detail: f.detail})
+	default:
 		err = c.Admin().Release(ctx, name, token)
 	}
 	if err != nil {
@@ -140,12 +159,19 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 	if f.reason != "" {
 		warnIfReasonDropped(ctx, c, featurelevel.BreakReasons)
 	}
+	if f.outcome != "" && isBelowLevel(ctx, c, featurelevel.Outcomes) {
+		cmdline.Notify("the history did not get the outcome: upgrade every server to use --outcome")
+	}
 	return nil
 }
 
-func warnIfReasonDropped(ctx context.Context, c *client.Client, level uint32) {
+func isBelowLevel(ctx context.Context, c *client.Client, level uint32) bool {
 	s, err := c.Admin().Status(ctx)
-	if err == nil && s.Level < level {
+	return err == nil && s.Level < level
+}
+
+func warnIfReasonDropped(ctx context.Context, c *client.Client, level uint32) {
+	if isBelowLevel(ctx, c, level) {
 		cmdline.Notify("the holder and the history did not get the reason: upgrade every server to use --reason here")
 	}
 }

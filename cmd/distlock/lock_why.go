@@ -20,7 +20,7 @@ import (
 func whyCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
-		Use: "why NAME", Short: "Show what a lock's waiters are waiting for", Args: cmdline.ExactArgs("NAME"),
+		Use: "why NAME", Short: "Show what a lock's waiters are waiting for, and who was refused", Args: cmdline.ExactArgs("NAME"),
 		Long: `Show the chain of holders and waiters that blocks a lock's waiters, and the
 command that recalls the holder at its end. For a closed lock, show the command
 that opens it.
@@ -41,6 +41,7 @@ for more than 4 locks. The chain stops at locks that you may not read.`,
 			}
 			return r.Print(cmd.OutOrStdout(), e, func(w io.Writer) {
 				writeWaitTrees(w, e)
+				writeRefusals(w, e.Lock.Refusals)
 				writeRecallAdvice(w, e, r.connectionFlags())
 				writeOpenAdvice(w, e.Lock, r.connectionFlags())
 				writeClosedBlockers(w, e, r.connectionFlags())

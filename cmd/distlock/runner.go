@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
@@ -203,6 +204,7 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 	case recall.ToLeaseID != 0: // otherwise the successor waits a full TTL and may be overtaken
 		timeout = r.timeout
 	}
+	lock.SetOutcome(outcomeOf(result, endangered, lock.Ending()))
 	err := r.release(lock, timeout)
 	var lost *client.LostError
 	switch {
@@ -214,6 +216,23 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 		cmdline.Notify("the command exited, but releasing the lock failed: %s", cmdline.ErrorLine(err))
 	}
 	return r.exit(result)
+}
+
+// outcomeOf says how the command ended. A command that had to be stopped has failed, whatever its exit code.
+func outcomeOf(result supervise.Result, wasStopped, isNearLimit bool) client.Outcome {
+	detail := fmt.Sprintf("exit %d", result.Code)
+	if result.Signal != 0 {
+		detail = "killed by " + cmp.Or(unix.SignalName(result.Signal), result.Signal.String())
+	}
+	switch {
+	case result.WatchdogDied:
+		return client.Outcome{Detail: "killed with its watchdog"}
+	case wasStopped && isNearLimit:
+		return client.Outcome{Detail: "stopped at its maximum hold time, " + detail}
+	case wasStopped:
+		return client.Outcome{Detail: "stopped for lack of renewals, " + detail}
+	}
+	return client.Outcome{Succeeded: result.Code == 0, Detail: detail}
 }
 
 // lostExit returns the exit error for a command that was stopped because its lock was lost.

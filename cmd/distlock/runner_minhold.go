@@ -78,5 +78,6 @@ func (r *runner) releaseUnused(lock *client.Lock) error {
 	r.settled = true
 	ctx, cancel := context.WithTimeout(context.Background(), min(r.timeout, 3*time.Second))
 	defer cancel()
+	lock.SetOutcome(client.Outcome{Detail: "not started"})
 	return lock.ReleaseUnused(ctx)
 }

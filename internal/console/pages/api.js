@@ -206,7 +206,8 @@ export async function pastEvents(name) {
  * @typedef {Party & {leaseId: number, mode: string, queuedAt?: string, grantedAt?: string, endedAt?: string, waited?: string,
  *   waitedFor: Party[], cause: string, by: string, byPrincipal: string, reason: string, endUnknown: boolean,
  *   handedOverBy: number, counted: number, slots?: number[], holdAtLeast?: string,
- *   recall?: {at?: string, by: string, byPrincipal: string, reason: string}}} Entry only a closed period has holdAtLeast
+ *   recall?: {at?: string, by: string, byPrincipal: string, reason: string},
+ *   outcome?: {succeeded: boolean, detail: string}}} Entry only a closed period has holdAtLeast
  * @typedef {{since: string, until?: string, counted: number, clockStep?: boolean}} Gap
  * @typedef {{entries: Entry[], gaps: Gap[], since: string, nextPageToken: string, from: number}} History from is the requested start
  */

@@ -48,6 +48,9 @@ export const ago = time => since(time, ' ago');
 export const count = n => n.toLocaleString('en');
 export const plural = (n, one, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
 
+/** Describes the outcome that a release reported. @param {{succeeded: boolean, detail: string}} outcome */
+export const outcomeText = ({ succeeded, detail }) => [succeeded ? 'succeeded' : 'failed', detail && [': ', bdi(detail)]];
+
 /** Lists the first few names, followed by a count of the rest. */
 export function nameList(names, all = names.length) {
   const shown = names.slice(0, 10);

@@ -4,7 +4,7 @@ import { change, pastEvents, read, throttled } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
-import { ago, command, count, milliseconds, short, since, nameList } from './format.js';
+import { ago, command, count, milliseconds, outcomeText, short, since, nameList } from './format.js';
 import { holdActions } from './hold.js';
 import { fetched, isMinHoldEvent } from './live.js';
 import { Timeline } from './timeline.js';
@@ -17,6 +17,7 @@ export function lock(app, { name, ...query }) {
   const { live } = app;
   let uncached = null; // the lock, if it is not in the live cache
   let failure = null;
+  let refusals;
   let events = [];
   let nextHolder = 0; // index of the next holder whose lease is fetched
   const leases = new Map(); // by ID, with the time of the response
@@ -37,7 +38,9 @@ export function lock(app, { name, ...query }) {
 
     async tick() {
       try {
-        if (!live.get(name)) uncached = fetched((await read('locks/get', { name })).lock);
+        const { lock: latest } = await read('locks/get', { name });
+        refusals = latest.refusals; // they cause no event
+        if (!live.get(name)) uncached = fetched(latest);
         failure = null;
       } catch (error) {
         failure = error;
@@ -67,6 +70,7 @@ export function lock(app, { name, ...query }) {
         h('header', { class: 'head' }, h('h1', {}, bdi(name)), h('p', { role: 'status' }, mark(state, stateText(lock)))),
         state === 'free' && emptyState('Free', 'This lock is not held. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
         state === 'closed' && closedNotice(app, lock),
+        refusals && refusalNote(refusals),
         h('div', { class: 'halves' },
           lock.holders.length + lock.waiterCount > 0 && h('div', { class: 'parties' },
             lock.holders.length > 0 && section(lock.holderCount > 1 ? `Holders (${count(lock.holderCount)})` : 'Holder',
@@ -90,6 +94,10 @@ function stateText(lock) {
 }
 
 const nameOr = (name, otherwise) => name ? bdi(name) : otherwise;
+
+const refusalNote = ({ count: n, since: first, lastAt, owner, principal, reason }) => h('p', { class: 'note refusals' },
+  n > 1 ? [`Refused ${count(n)} times in the last `, since(first), ', last '] : 'Refused once, ', ago(lastAt),
+  ' to ', nameOr(owner, 'an unnamed client'), principal && principal !== 'anonymous' && [' (', bdi(principal), ')'], ': ', h('code', {}, reason));
 
 /** Explains a closed lock that has no holder, and offers to open it. The token keeps the break from hitting a later holder. */
 function closedNotice(app, { name, lastToken: token, inLockDelay }) {
@@ -175,7 +183,7 @@ function openedText({ cause, by, reason }) {
 const eventLabels = {
   queued: () => ['waiting', 'queued'],
   granted: e => ['held', `granted, token ${e.token}${Number(e.handedOverBy) ? `, handed over by token ${e.handedOverBy}` : ''}`],
-  ended: e => e.cause === 'released' ? ['free', `released, token ${e.token}`]
+  ended: e => e.cause === 'released' ? [e.outcome && !e.outcome.succeeded ? 'lost' : 'free', [`released, token ${e.token}`, e.outcome && [', ', outcomeText(e.outcome)]]]
     : ['lost', [e.cause, e.by && [' by ', bdi(e.by)], `, token ${e.token}`, e.reason && [': ', bdi(e.reason)]]],
   abandoned: () => ['free', 'stopped waiting'],
   'delay-started': e => ['delayed', `${isMinHoldEvent(e) ? 'closed for' : 'lock-delay of'} ${short(milliseconds(e.delay))}`],

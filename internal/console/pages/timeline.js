@@ -2,7 +2,7 @@
 
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { command, count, milliseconds, plural, short } from './format.js';
+import { command, count, milliseconds, outcomeText, plural, short } from './format.js';
 import { Period } from './period.js';
 import { address } from './views.js';
 
@@ -161,7 +161,7 @@ export class Timeline {
             key: bar.id, id: bar.id, class: 'entry', role: 'option', 'aria-label': bar.label, 'aria-selected': String(bar === selected),
             'left%': left, 'width%': width, top: bar.top, onpointerover: () => select(bar),
           }, segments(bar).filter(([, start, end]) => end >= from && start <= to).map(([kind, start, end]) =>
-            h('i', { class: kind, 'width%': kind !== 'lost' && 100 * (x(end) - x(start)) / (width || 1) })));
+            h('i', { class: kind, 'width%': kind !== 'lost' && kind !== 'failed' && 100 * (x(end) - x(start)) / (width || 1) })));
         }))),
       h('ul', { class: 'legend' }, Object.entries(legend).map(([kind, text]) => kinds.has(kind) && h('li', {}, h('i', { class: kind }), text))),
       h('p', { class: selected ? 'details' : 'details quiet' }, selected?.describe() ?? 'For details, point at a bar, or focus the chart and use the arrow keys.'),
@@ -170,7 +170,7 @@ export class Timeline {
 }
 
 const legend = {
-  held: 'held', waiting: 'waiting', closed: 'closed', lost: 'hold lost', counted: 'short holds, counted but not listed', missing: 'gap in the history',
+  held: 'held', waiting: 'waiting', closed: 'closed', lost: 'hold lost', failed: 'work failed', counted: 'short holds, counted but not listed', missing: 'gap in the history',
 };
 
 /** @type {(...text: (Content | null)[]) => Node} */
@@ -204,6 +204,7 @@ function segments(bar) {
   const parts = [['held', grantOf(bar), end]];
   if (entry.queuedAt) parts.unshift(['waiting', start, grantOf(bar)]);
   if (entry.cause && entry.cause !== 'released') parts.push(['lost', end, end]);
+  if (entry.outcome && !entry.outcome.succeeded) parts.push(['failed', end, end]);
   return parts;
 }
 
@@ -311,6 +312,7 @@ function describeEntry(e) {
     grantedAt && [' Held ', endedAt && `${held ? short(held) : 'under 1ms'} `, period(grantedAt, endedAt), e.handedOverBy > 0 && `, handed over by token ${e.handedOverBy}`, '.'],
     recall && [' Recalled', recall.at && ` at ${moment(recall.at)}`, describeCaller(recall), '.'],
     endedAt && [' ', describeEnd(e), '.'],
+    e.outcome && [' The work ', outcomeText(e.outcome), '.'],
   ];
 }
 

@@ -52,6 +52,14 @@ func (f TimeFlag) WarnIfAmbiguous(flag string) {
 	}
 }
 
+// Describe names the first instant for an error message, along with any ambiguity.
+func (f TimeFlag) Describe() string {
+	if f.ambiguity == "" {
+		return LocalTime(f.First)
+	}
+	return LocalTime(f.First) + ", but " + string(f.ambiguity)
+}
+
 // WarnIfWide names the last instant of a whole day or minute, because the user may expect its first.
 func (f TimeFlag) WarnIfWide(flag string) {
 	if !f.Last.After(f.First.Add(time.Second)) {
@@ -136,13 +144,14 @@ func parseTime(text string, now time.Time) (TimeSpan, error) {
 	if len(instants) == 1 {
 		return SpanOf(instants[0], unit), nil
 	}
-	first, err := chooseInstant(wall, zone, instants, date != "")
+	first, err := chooseInstant(wall, now, zone, instants, date != "")
 	return SpanOf(first, unit), err
 }
 
 // chooseInstant picks an instant for a wall time that has none or two, and returns it with an
-// ambiguousError. A time without a date means the most recent one. With a date, time.Date decides.
-func chooseInstant(wall time.Time, zone *time.Location, instants []time.Time, hasDate bool) (time.Time, error) {
+// ambiguousError. A time without a date means the most recent one. With a date, time.Date decides,
+// unless the second instant is in the future.
+func chooseInstant(wall, now time.Time, zone *time.Location, instants []time.Time, hasDate bool) (time.Time, error) {
 	text := wall.Format(time.DateTime)
 	chosen := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), zone)
 	if len(instants) == 0 {
@@ -151,7 +160,10 @@ func chooseInstant(wall time.Time, zone *time.Location, instants []time.Time, ha
 		}
 		return chosen, ambiguousError(fmt.Sprintf("local clocks skipped %s; use an earlier or later time, or add an offset", text))
 	}
-	if !hasDate {
+	switch {
+	case instants[1].After(now):
+		chosen = instants[0]
+	case !hasDate:
 		chosen = instants[1]
 	}
 	return chosen, ambiguousError(fmt.Sprintf("local clocks show %s twice; add %s for the first time, or %s for the second",

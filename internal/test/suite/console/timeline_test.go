@@ -436,3 +436,24 @@ func TestOpenClosedLock(t *testing.T) {
 	p.waitForText("opened by anonymous: rerun")
 	p.bars(`^Closed from .* Broken by anonymous, reason: rerun\.$`)
 }
+
+// TestOutcomeAndRefusals also checks that a client's text stays text.
+func TestOutcomeAndRefusals(t *testing.T) {
+	const markup = "<img src=x onerror=alert(1)>"
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
+	n.call("locks/release", object{"name": "job", "token": n.hold("job", "first"), "outcome": object{"detail": markup}}, "")
+	n.hold("job", "hung")
+	p := openPage(t, n, "#/lock/job")
+	if failed := p.bars(`Released\. The work failed: ` + regexp.QuoteMeta(markup))[0]; len(failed.Parts) != 2 {
+		t.Errorf("the failed hold has the parts %v, want held and failed", failed.Parts)
+	}
+	p.waitForText("released, token 1, failed: " + markup)
+
+	request := `{"names": ["job"], "ttl": "1h", "owner": "` + markup + `"}`
+	response, err := http.Post(n.url+"/v1/locks/acquire", "application/json", strings.NewReader(request))
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	p.waitForText("to " + markup + ": LOCK_HELD")
+}
