@@ -127,6 +127,10 @@ func (i *issuer) checkSignature(token *jwt.JSONWebToken, keys *keySet) *auth.Aut
 			if why := keys.whySkipped(header.KeyID); why != "" {
 				return i.reject("key", "this server skipped that key of issuer %s because %s", i.name, why)
 			}
+			if i.source.apiServer != "" {
+				return i.reject("key", "its key ID is not among the keys that the API server has for issuer %s; request a new token, "+
+					"or fetch the keys from the public issuer (the chart's workloadIdentity.publicKeys)", i.name)
+			}
 			return i.reject("key", "its key ID is not among the keys of issuer %s; request a new token", i.name)
 		}
 		rejection := i.reject("key", "this server has not yet been able to fetch its key from issuer %s; retry", i.name)

@@ -5,6 +5,7 @@ package main
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -21,6 +22,9 @@ func TestProductionGuide(t *testing.T) {
 	n := newNetwork(t, built.out, machines...)
 	for _, name := range machines {
 		n.sh(name, strings.ReplaceAll(documented(t, guide, "dpkg -i"), "amd64", host.arch))
+	}
+	for _, name := range []string{"workstation", "app1"} { // the guide's firewall opens the peer port only to members
+		n.on(name).sh("ip rule add ipproto tcp dport 50052 prohibit")
 	}
 	n.follow("workstation", "cert init")
 	n.sh("workstation", "cat >policy.yaml <<'END'\n"+documented(t, guide, "# policy.yaml")+"END")
@@ -40,6 +44,7 @@ func TestProductionGuide(t *testing.T) {
 	n.healthyLeader()
 
 	n.signIn()
+	n.scrapeAndBackUp()
 	stop["lock4"] = n.addMember()
 	for _, stopMember := range stop {
 		stopMember()
@@ -104,7 +109,27 @@ func (n *network) healthyLeader() string {
 	if summary == nil {
 		n.t.Fatalf("doctor printed:\n%swant three members, no problem and no skipped check", out)
 	}
+	hints := regexp.MustCompile(`(?m)^  hint +(\w+)`).FindAllStringSubmatch(out, -1)
+	if slices.ContainsFunc(hints, func(m []string) bool { return m[1] != "fsync" && m[1] != "disk" }) { // the test's disk may be slow or full
+		n.t.Errorf("doctor has hints for a healthy cluster:\n%s", out)
+	}
 	return summary[1]
+}
+
+// scrapeAndBackUp requests the guide's Prometheus targets, and runs its cron line twice.
+func (n *network) scrapeAndBackUp() {
+	n.t.Helper()
+	targets := regexp.MustCompile(`lock\d\.example\.com:\d+`).FindAllString(documented(n.t, guide, "# prometheus.yml"), -1)
+	if len(targets) != len(members) {
+		n.t.Errorf("the targets are %q, want one for each member", targets)
+	}
+	for _, target := range targets {
+		n.sh("workstation", "curl -sSf http://"+target+`/metrics | grep -F 'distlock_group_last_success_timestamp_seconds{group="jobs/report"} '`)
+	}
+	line := strings.SplitN(documented(n.t, guide, "cluster backup"), " ", 6)[5]
+	for range 2 {
+		n.sh("workstation", strings.ReplaceAll(line, `\%`, "%")+"test -s ~/distlock-*.backup")
+	}
 }
 
 // runJobWithout runs the guide's job, and disconnects a member once the job has its lock. The job

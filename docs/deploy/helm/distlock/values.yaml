@@ -54,6 +54,8 @@ workloadIdentity:
   # The cluster's issuer, as shown by kubectl get --raw /.well-known/openid-configuration.
   # Its keys come from the API server, so pods need not reach this address.
   issuer: https://kubernetes.default.svc.cluster.local
+  # Fetch the keys from the issuer's public address instead, if the API server lacks some of them, as reported for EKS.
+  publicKeys: false
   audience: distlock
 
 # More server flags, without their dashes, such as {max-ttl: 1h, metrics-groups: [nightly, reports/]}.

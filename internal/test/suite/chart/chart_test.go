@@ -207,6 +207,11 @@ bindings:
   - {role: namespace-team-b, principals: ["jwt:k8s:system:serviceaccount:team-b:*"]}
   - {role: operator, principals: ["cert:ops"]}`,
 	})
+	// The public issuer gets neither the pod's API token nor the cluster's CA.
+	public := render(t, chart, tls+"workloadIdentity: {enabled: true, publicKeys: true, issuer: 'https://oidc.example.org'}")[files+"issuers.yaml"]
+	if want := "issuers:\n  - name: k8s\n    issuer: \"https://oidc.example.org\"\n    audience: \"distlock\"\n"; public != want {
+		t.Errorf("issuers.yaml with publicKeys = %q, want %q", public, want)
+	}
 	// The pod's API token goes to the API server, whatever the issuer is called.
 	render(t, chart, tls+"workloadIdentity: {enabled: true, issuer: 'https://kubernetes.default.svc.example.org'}").check(t, fields{
 		files + "issuers.yaml": "token-file: token\n    kubernetes-api: https://kubernetes.default.svc\n",

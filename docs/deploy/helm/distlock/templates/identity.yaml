@@ -7,6 +7,9 @@
 {{- if hasKey $settings "issuers" }}
   {{- fail "settings.issuers conflicts with workloadIdentity: remove one of them" }}
 {{- end }}
+{{- if and $identity.publicKeys (include "distlock.issuerIsAPIServer" .) }}
+  {{- fail "workloadIdentity.publicKeys needs the cluster's public issuer: set workloadIdentity.issuer" }}
+{{- end }}
 {{- if and (hasKey $settings "policy") (or $identity.namespaces $identity.operators) }}
   {{- fail "settings.policy replaces the policy for workloadIdentity.namespaces and operators: remove it, or them" }}
 {{- end -}}
@@ -22,10 +25,12 @@ data:
       - name: k8s
         issuer: {{ include "distlock.issuer" . | quote }}
         audience: {{ $identity.audience | default "distlock" | quote }}
+        {{- if not $identity.publicKeys }}
         ca: ca.crt
         token-file: token
         {{- if not (include "distlock.issuerIsAPIServer" .) }}
         kubernetes-api: https://kubernetes.default.svc
+        {{- end }}
         {{- end }}
   {{- if not (hasKey $settings "policy") }}
   {{- /* The final / and : keep the namespace team apart from team-b. */}}
