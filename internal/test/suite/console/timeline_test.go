@@ -450,7 +450,7 @@ func TestOutcomeAndRefusals(t *testing.T) {
 	p.waitForText("released, token 1, failed: " + markup)
 
 	request := `{"names": ["job"], "ttl": "1h", "owner": "` + markup + `"}`
-	response, err := http.Post(n.url+"/v1/locks/acquire", "application/json", strings.NewReader(request))
+	response, err := http.Post("http://"+n.http+"/v1/locks/acquire", "application/json", strings.NewReader(request))
 	if err != nil {
 		t.Fatal(err)
 	}
