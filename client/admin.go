@@ -26,7 +26,14 @@ func (c *Client) Admin() Admin { return Admin{c} }
 
 // Grant creates a lease and returns its ID. The client does not renew the lease.
 func (a Admin) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (id uint64, err error) {
-	err = a.c.grant(ctx, ttl, opts, func(made uint64, _ *cluster, _ time.Duration) error {
+	o, err := a.c.newGrantOptions(opts)
+	if err != nil {
+		return 0, err
+	}
+	if o.maxDoubt != 0 {
+		return 0, invalid("max_doubt", "MaxDoubt needs renewals by this client; use Client.Grant")
+	}
+	err = a.c.grant(ctx, grantOperation(ttl, o), func(made uint64, _ *cluster, _ time.Duration) error {
 		id = made
 		return nil
 	})

@@ -151,7 +151,7 @@ func (q *cleanup) attempt(t *task) bool {
 	answer, err := q.conns.tryRound(q.ctx, t.op, attemptOptions{timeout: q.conns.attemptTimeout(), cluster: in}, isRejected)
 	switch id := answer.GetGrant().GetLeaseId(); {
 	case id != 0:
-		return q.attempt(&task{cluster: in, op: abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})})
+		return q.attempt(&task{cluster: in, op: endLeaseOperation(id)})
 	case t.needsFallback(err):
 		return q.attempt(&task{cluster: in, op: t.fallback})
 	}
@@ -211,9 +211,13 @@ func (q *cleanup) flush(ctx context.Context, sessions []*session) {
 	inParallel(jobs, func(job func()) { job() })
 }
 
+func endLeaseOperation(id uint64) *pb.Operation {
+	return abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true})
+}
+
 // endLease ends a lease and everything under it, without lock-delay.
 func (q *cleanup) endLease(ctx context.Context, in *cluster, id uint64, locks []*Lock) {
-	_, err := q.conns.doIn(ctx, in, abandonOperation(&pb.AbandonRequest{LeaseId: id, EndLease: true}))
+	_, err := q.conns.doIn(ctx, in, endLeaseOperation(id))
 	if !errors.Is(err, ErrInvalid) {
 		return
 	}

@@ -270,7 +270,7 @@ func newClient(opts ...Option) *Client {
 // ErrClosed. Locks acquired with NoRenew or UnderLeaseID remain held, but their contexts
 // are canceled.
 //
-// Close also cancels the functions that Do and Elect are running, and waits for them within the
+// Close also cancels the functions that Do, Elect and Divide are running, and waits for them within the
 // same two seconds. The lock of one that takes longer is renewed until it returns.
 //
 // Close may be called from a callback. It does not wait for callbacks: one that is

@@ -32,7 +32,7 @@ func (l *Lock) expiryError() *LostError {
 	switch {
 	case l.ending(): // a recall cannot end a hold in its last TTL any sooner
 		return &LostError{Cause: CauseOverdue, LeaseID: l.leaseID}
-	case l.recall == nil && l.limit != nil && min(l.limit.until, l.limit.latest()) <= l.session.lossTime(): // it was in doubt until its limit
+	case l.recall == nil && l.limit != nil && min(l.limit.until, l.limit.latest()) <= l.lossTime(): // it was in doubt until its limit
 		return &LostError{Cause: CauseOverdue, LeaseID: l.leaseID}
 	case l.recall != nil && l.recallDeadline <= l.session.deadline():
 		return &LostError{Cause: CauseRecalled, By: l.recall.By, ByPrincipal: l.recall.ByPrincipal, Reason: l.recall.Reason, LeaseID: l.leaseID}
@@ -52,7 +52,7 @@ func (r *renewal) expireSession(s *session, now time.Duration) {
 	}
 	lostAt := s.lossTime()
 	if now < lostAt {
-		s.beginDoubt()
+		r.beginDoubt(s, now)
 		return
 	}
 	locks := s.locks
@@ -73,7 +73,8 @@ func (r *renewal) expireSession(s *session, now time.Duration) {
 func (r *renewal) expireLock(l *Lock, now time.Duration) {
 	s := l.session
 	r.expireSession(s, now)
-	if l.ctx.Err() != nil || l.verification != nil || s.doubt != nil || now < l.deadline() {
+	inDoubt := s.doubt != nil && l.sharesDoubt()
+	if l.ctx.Err() != nil || l.verification != nil || inDoubt || now < l.deadline() {
 		return
 	}
 	l.cancel(l.lossError(l.expiryError()))

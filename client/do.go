@@ -21,7 +21,7 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 	if err != nil {
 		return err
 	}
-	if err := c.renewal.beginWork(l); err != nil {
+	if err := c.renewal.beginWork(l.session); err != nil {
 		return err
 	}
 	working, cancel := context.WithCancelCause(ctx)
@@ -30,7 +30,7 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 	defer stop()
 	defer func() {
 		cancel(ErrReleased) // before the release, to stop goroutines that fn left behind
-		l.endWork()
+		c.endWork(l.session)
 		if lost := l.finish(ctx); lost != nil && !errors.Is(err, lost) {
 			err = errors.Join(lost, err)
 		}

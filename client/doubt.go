@@ -14,7 +14,8 @@ import (
 // because a deadline counts from when the renewal was sent.
 //
 // A server that returns from an old copy of its data repeats lease IDs and tokens. A lock in doubt is
-// therefore confirmed by its request ID, which is random.
+// therefore confirmed by its request ID, which is random. An explicit lease repeats the request that
+// created it, and then checks each of its locks, before a renewal counts again.
 
 // ErrInDoubt is matched by Lock.Err while a lock with MaxDoubt is past its deadline. It is not final.
 var ErrInDoubt = errors.New("in doubt")
@@ -29,6 +30,9 @@ var ErrInDoubt = errors.New("in doubt")
 //
 // A recalled lock is never in doubt, and time in doubt counts toward the maximum hold time.
 // MaxDoubt cannot be combined with NoRenew or UnderLeaseID.
+//
+// With Client.Grant or Client.Divide, MaxDoubt applies to the lease and to its locks, except for those
+// with a maximum hold time.
 func MaxDoubt(d time.Duration) LeaseOption { return func(o *acquireOptions) { o.maxDoubt = d } }
 
 func checkMaxDoubt(o *acquireOptions) error {
@@ -106,10 +110,51 @@ func (l *Lock) checkIdentity(ctx context.Context) error {
 	return nil
 }
 
+// checkLeaseIdentity ends an explicit lease if its ID now belongs to another lease. The server
+// responds to a repeated Grant with the same ID only while that lease is alive.
+func (r *renewal) checkLeaseIdentity(s *session) error {
+	answer, err := r.conns.doIn(r.ctx, s.cluster, copyOperation(s.grant))
+	id := answer.GetGrant().GetLeaseId()
+	if id == s.id || (err != nil && !errors.Is(err, ErrLeaseGone)) {
+		return err
+	}
+	if id != 0 {
+		r.addCleanup(task{cluster: s.cluster, op: endLeaseOperation(id), expires: r.now() + maxLifetime(s.ttl)})
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.gone = true
+	r.end(s, unknownHold(s.id))
+	return nil
+}
+
 // Callers of the functions below must hold renewal.mu.
+
+// needsConfirming reports whether an explicit lease is in doubt, and was not checked just now.
+func (s *session) needsConfirming(now time.Duration) bool {
+	return !s.implicit && s.maxDoubt > 0 && now >= s.deadline() && now > s.checkedAt+s.ttl/2
+}
+
+// sharesDoubt reports whether a lock is in doubt whenever its session is. Under an explicit lease,
+// a lock with a deadline of its own is lost instead.
+func (l *Lock) sharesDoubt() bool {
+	hasOwnDeadline := l.recall != nil || l.limit != nil || l.vouchedUntil != unlimited
+	return l.session.implicit || !hasOwnDeadline
+}
+
+// lossTime is when a lock that is not recalled is lost for want of renewals.
+func (l *Lock) lossTime() time.Duration {
+	if l.sharesDoubt() {
+		return l.session.lossTime()
+	}
+	return l.session.deadline()
+}
 
 // lossTime is when a session is lost unless a renewal succeeds. Only MaxDoubt puts it after the deadline.
 func (s *session) lossTime() time.Duration {
+	if !s.implicit {
+		return s.deadline() + s.maxDoubt
+	}
 	if s.maxDoubt == 0 || len(s.locks) == 0 || s.locks[0].recall != nil {
 		return s.deadline()
 	}
@@ -129,12 +174,18 @@ func (s *session) nextDeadline() time.Duration {
 }
 
 // beginDoubt records that a session is past its deadline.
-func (s *session) beginDoubt() {
-	if s.doubt == nil {
-		s.doubt = make(chan struct{})
+func (r *renewal) beginDoubt(s *session, now time.Duration) {
+	if s.doubt != nil {
+		return
 	}
-	if limit := s.locks[0].limit; limit != nil {
-		limit.isCapped = true
+	s.doubt = make(chan struct{})
+	for _, l := range s.locks {
+		switch {
+		case !l.sharesDoubt():
+			r.expireLock(l, now)
+		case l.limit != nil:
+			l.limit.isCapped = true
+		}
 	}
 }
 

@@ -45,7 +45,7 @@ func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx co
 		if err != nil {
 			return err
 		}
-		if err := c.renewal.beginWork(l); err != nil {
+		if err := c.renewal.beginWork(l.session); err != nil {
 			return err
 		}
 		deposed, err := l.lead(ctx, lead)
@@ -65,7 +65,7 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	defer func() {   // runs even if fn panics
 		stop(nil)
 		waiting.Wait()
-		l.endWork()
+		l.client.endWork(l.session)
 		if inDoubt {
 			deposed, err = l.resignInDoubt(ctx, err)
 			return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -28,8 +29,14 @@ type Lease struct {
 // response, the server may still have created the lease, so the client ends it in the
 // background.
 func (c *Client) Grant(ctx context.Context, ttl time.Duration, opts ...GrantOption) (l *Lease, err error) {
-	err = c.grant(ctx, ttl, opts, func(id uint64, in *cluster, sent time.Duration) error {
-		l = &Lease{client: c, session: &session{id: id, cluster: in, ttl: ttl}, open: make(map[uint64]bool), lowest: 1}
+	o, err := c.newGrantOptions(opts)
+	if err != nil {
+		return nil, err
+	}
+	op := grantOperation(ttl, o)
+	err = c.grant(ctx, op, func(id uint64, in *cluster, sent time.Duration) error {
+		s := &session{id: id, cluster: in, ttl: ttl, maxDoubt: o.maxDoubt, grant: op}
+		l = &Lease{client: c, session: s, open: make(map[uint64]bool), lowest: 1}
 		return l.start(ctx, sent)
 	})
 	if err != nil {
@@ -53,20 +60,19 @@ func (l *Lease) start(ctx context.Context, sent time.Duration) error {
 	return c.renewal.add(ctx, s, first, nil)
 }
 
+func grantOperation(ttl time.Duration, o grantOptions) *pb.Operation {
+	return &pb.Operation{Call: &pb.Operation_Grant{
+		Grant: &pb.GrantRequest{Ttl: durationpb.New(ttl), Owner: o.owner, Metadata: maps.Clone(o.metadata), RequestId: requestID()},
+	}}
+}
+
 // grant creates a lease and passes it to accept, along with the time at which its TTL
 // started. If no response arrives or accept fails, a cleanup task ends the lease.
-func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOption, accept func(id uint64, in *cluster, sent time.Duration) error) error {
+func (c *Client) grant(ctx context.Context, op *pb.Operation, accept func(id uint64, in *cluster, sent time.Duration) error) error {
 	if err := c.renewal.beginRequest(nil); err != nil {
 		return err
 	}
 	defer c.renewal.endRequest(nil)
-	o := grantOptions{owner: c.owner}
-	for _, opt := range opts {
-		opt.grant(&o)
-	}
-	op := &pb.Operation{Call: &pb.Operation_Grant{
-		Grant: &pb.GrantRequest{Ttl: durationpb.New(ttl), Owner: o.owner, Metadata: o.metadata, RequestId: requestID()},
-	}}
 	// The first attempt may be the one that creates the lease, so count the TTL from now.
 	sent := c.now()
 	var answer *pb.Answer
@@ -85,7 +91,7 @@ func (c *Client) grant(ctx context.Context, ttl time.Duration, opts []GrantOptio
 		err = accept(answer.GetGrant().GetLeaseId(), in, sent)
 	}
 	if err != nil && known && !isFinal(err) {
-		c.cleanup.add(task{op: op, expires: c.now() + maxLifetime(ttl)})
+		c.cleanup.add(task{op: op, expires: c.now() + maxLifetime(op.GetGrant().GetTtl().AsDuration())})
 	}
 	return c.conns.asUnavailable(err)
 }
@@ -116,7 +122,7 @@ func (l *Lease) ID() uint64 { return l.session.id }
 func (l *Lease) TTL() time.Duration { return l.session.ttl }
 
 // Remaining returns how much longer the client will consider the lease alive if no
-// renewal succeeds.
+// renewal succeeds. It returns 0 once the lease has ended, and while it is in doubt.
 func (l *Lease) Remaining() time.Duration {
 	if l.session.ctx.Err() != nil {
 		return 0
@@ -128,7 +134,7 @@ func (l *Lease) Remaining() time.Duration {
 	if l.session.ended {
 		return 0
 	}
-	return l.session.deadline() - now
+	return max(l.session.deadline()-now, 0)
 }
 
 // Deadline returns the current time plus Remaining. Use it only for display.
@@ -142,10 +148,13 @@ func (l *Lease) Context() context.Context { return l.session.ctx }
 func (l *Lease) Done() <-chan struct{} { return l.session.ctx.Done() }
 
 // Err returns nil while the lease is alive, a *LostError after it is lost, and
-// ErrReleased after Revoke or Close.
+// ErrReleased after Revoke or Close. While a lease with MaxDoubt is in doubt, Err matches ErrInDoubt.
 func (l *Lease) Err() error {
-	if l.Remaining() > 0 {
+	switch {
+	case l.Remaining() > 0:
 		return nil
+	case l.session.ctx.Err() == nil:
+		return fmt.Errorf("lease %d is %w: no renewal was acknowledged before its deadline", l.ID(), ErrInDoubt)
 	}
 	return context.Cause(l.session.ctx)
 }
@@ -176,7 +185,7 @@ func (l *Lease) AcquireAll(ctx context.Context, names []string, opts ...LeaseAcq
 }
 
 func (l *Lease) acquire(caller context.Context, names []string, a *acquisition) (*Lock, error) {
-	if l.Err() != nil {
+	if err := l.Err(); err != nil && !errors.Is(err, ErrInDoubt) {
 		return nil, l.endedError()
 	}
 	ctx, cancel := context.WithCancelCause(caller)

@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // DefaultTTL is the default TTL of a lock's implicit lease.
 const DefaultTTL = 30 * time.Second
@@ -33,6 +36,8 @@ var noWait time.Duration
 type grantOptions struct {
 	owner    string
 	metadata map[string]string
+	maxDoubt time.Duration
+	err      error // an option does not apply
 }
 
 // Each call has its own option interface, so passing an option that does not apply
@@ -146,11 +151,30 @@ func (r ReplaceOption) acquire(o *acquireOptions) { o.replace = (*RecallRequest)
 func Replace(r RecallRequest) ReplaceOption { return ReplaceOption(r) }
 
 // LeaseOption selects the lease that a lock is held under and how it is renewed. It
-// applies only to locks that are not acquired through a Lease.
+// does not apply to locks that are acquired through a Lease. Client.Grant accepts only MaxDoubt,
+// and Client.Divide only MaxDoubt and TTL.
 type LeaseOption func(*acquireOptions)
 
 func (f LeaseOption) acquire(o *acquireOptions)    { f(o) }
 func (f LeaseOption) tryAcquire(o *acquireOptions) { f(o) }
+
+func (f LeaseOption) grant(o *grantOptions) {
+	set := acquireOptions{maxDoubt: o.maxDoubt}
+	f(&set)
+	o.maxDoubt = set.maxDoubt
+	if set.ttl != 0 || set.leaseID != 0 || set.noRenew || set.onRenew != nil {
+		o.err = invalid("options", "TTL, UnderLeaseID, NoRenew and OnRenew do not apply to an explicit lease; omit them")
+	}
+}
+
+// newGrantOptions applies and checks the options of an explicit lease.
+func (c *Client) newGrantOptions(opts []GrantOption) (grantOptions, error) {
+	o := grantOptions{owner: c.owner}
+	for _, opt := range opts {
+		opt.grant(&o)
+	}
+	return o, cmp.Or(o.err, checkMaxDoubt(&acquireOptions{maxDoubt: o.maxDoubt}))
+}
 
 // TTL sets the TTL of the lock's implicit lease. The default is DefaultTTL. The client
 // renews the lease every third of the TTL, and at least every 30 seconds. A shorter TTL

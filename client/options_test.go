@@ -11,7 +11,7 @@ import (
 // applies to.
 func TestOptionsApplyToTheRightCalls(t *testing.T) {
 	hold := [...]bool{true, true, true, true, false, false, false}
-	lease := [...]bool{true, true, false, false, false, false, false}
+	lease := [...]bool{true, true, false, false, true, false, false} // Grant rejects all but MaxDoubt when it is called
 	for name, of := range map[string]struct {
 		option any
 		// Client.Acquire, Client.TryAcquire, Lease.Acquire, Lease.TryAcquire, Grant, reads, List.

@@ -30,15 +30,37 @@ func (c *Client) get(ctx context.Context, name string, opts []ReadOption) (k Loc
 // List returns the locks whose names begin with prefix, ordered by name. It fetches them in
 // pages. Each page is a consistent snapshot, but the listing as a whole is not.
 func (c *Client) List(ctx context.Context, prefix string, opts ...ListOption) iter.Seq2[LockInfo, error] {
+	return pages(func(token string) ([]LockInfo, string, error) {
+		resp, err := c.listPage(ctx, prefix, token, opts)
+		return mapSlice(resp.GetLocks(), lockInfo), resp.GetNextPageToken(), err
+	})
+}
+
+// ListAll is like List, but returns all locks at once, and a revision. Watch from revision+1 to see
+// every later change. If there are more than 500 locks, the result may already reflect some of those.
+func (c *Client) ListAll(ctx context.Context, prefix string, opts ...ListOption) (locks []LockInfo, revision uint64, err error) {
+	for token := ""; ; {
+		resp, err := c.listPage(ctx, prefix, token, opts)
+		if err != nil {
+			return nil, 0, err
+		}
+		if token == "" {
+			revision = resp.GetRevision()
+		}
+		locks = append(locks, mapSlice(resp.GetLocks(), lockInfo)...)
+		if token = resp.GetNextPageToken(); token == "" {
+			return locks, revision, nil
+		}
+	}
+}
+
+func (c *Client) listPage(ctx context.Context, prefix, token string, opts []ListOption) (*pb.ListResponse, error) {
 	var o listOptions
 	for _, opt := range opts {
 		opt.list(&o)
 	}
-	return pages(func(token string) ([]LockInfo, string, error) {
-		req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
-		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
-		return mapSlice(resp.GetLocks(), lockInfo), resp.GetNextPageToken(), err
-	})
+	req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
+	return invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
 }
 
 const pageSize = 500

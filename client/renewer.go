@@ -213,7 +213,7 @@ func makeBatches(now time.Duration, sessions []*session, waits []*wait) (list []
 	for _, s := range sessions {
 		makeRoom(s.ttl, s.pastHalfTTL(now), s.renewalTimeout())
 		b.sessions, s.pending = append(b.sessions, s), b
-		if s.maxDoubt > 0 && s.pastHalfTTL(now) {
+		if s.implicit && s.maxDoubt > 0 && s.pastHalfTTL(now) {
 			b.requests = append(b.requests, s.request)
 		}
 	}
@@ -292,8 +292,8 @@ func (r *renewal) keepAlive(ctx context.Context, req *pb.KeepAliveRequest, opts 
 	return sent, resp, nil
 }
 
-// applyRenewal applies a batch's response or error. It returns the sessions that have lost
-// more locks than the response lists, for checkHolds.
+// applyRenewal applies a batch's response or error. It returns the sessions for checkHolds: those
+// that have lost more locks than the response lists, and explicit leases in doubt.
 func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveResponse, err error) (doubtful []*session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -313,6 +313,11 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 		case unknown[s.request]: // its lease ID belongs to another hold
 			s.gone = true
 			r.end(s, unknownHold(s.id))
+		case s.needsConfirming(now):
+			if !s.checking {
+				s.checking = true
+				doubtful = append(doubtful, s)
+			}
 		default:
 			p := renewalReport(resp.Results[i], sent, b.number)
 			r.applyReport(s, &p, now)

@@ -108,12 +108,15 @@ func (r *renewal) applyToLock(l *Lock, p *report, before time.Duration) {
 }
 
 // checkHolds asks the server whether each of a session's locks is still held, after a renewal has
-// omitted losses. If that fails, the next renewal starts it again.
+// omitted losses or has found an explicit lease in doubt. If that fails, the next renewal starts it again.
 func (r *renewal) checkHolds(s *session) {
 	r.mu.Lock()
-	count, locks := s.lossCount, slices.Clone(s.locks)
+	count, locks, confirming := s.lossCount, slices.Clone(s.locks), s.needsConfirming(r.now())
 	r.mu.Unlock()
 	var err error
+	if confirming {
+		err = r.checkLeaseIdentity(s)
+	}
 	for i := 0; i < len(locks) && err == nil; i++ {
 		err = r.checkHold(locks[i])
 	}
@@ -122,6 +125,10 @@ func (r *renewal) checkHolds(s *session) {
 	s.checking = false
 	if err == nil {
 		s.lossesSeen = max(s.lossesSeen, count)
+	}
+	if confirming && (err == nil || errors.Is(err, ErrDenied)) { // the policy may not allow checking tokens
+		s.checkedAt = r.now()
+		r.renewBy(s, s.checkedAt)
 	}
 }
 

@@ -66,7 +66,8 @@ type session struct {
 	ctx      context.Context
 	cancel   context.CancelCauseFunc
 	onRenew  func(time.Time)
-	maxDoubt time.Duration // not 0 only if the lease is implicit and this client renews it
+	maxDoubt time.Duration // not 0 only if this client renews the lease
+	grant    *pb.Operation // the request that created the lease, if explicit
 
 	// renewal.mu guards the rest.
 	locks     []*Lock             // in no order; includes expired locks that await their release
@@ -85,14 +86,15 @@ type session struct {
 	tasks        []time.Duration // when each of its cleanup tasks was added, oldest first
 	stopped      bool            // a task is older than the TTL: let the lease expire, which ends the unwanted request
 	locksAtClose []*Lock
-	working      bool // Do or Elect is running a function under its lock
+	working      bool // Do, Elect or Divide is running functions under it
 	kept         bool // Close has left its release to endWork
 
-	lossCount   uint64 // the number of lost holds that renewals have reported
-	lossesSeen  uint64 // how many of them are accounted for
-	strayLosses uint64 // the number of pushed losses whose token was unknown
-	checking    bool   // checkHolds is running
-	verifying   bool   // a renewal has been requested for doubtful grants
+	lossCount   uint64        // the number of lost holds that renewals have reported
+	lossesSeen  uint64        // how many of them are accounted for
+	strayLosses uint64        // the number of pushed losses whose token was unknown
+	checking    bool          // checkHolds is running
+	checkedAt   time.Duration // when checkHolds last confirmed an explicit lease in doubt
+	verifying   bool          // a renewal has been requested for doubtful grants
 
 	recalls    map[fence.Token]*Recall // from the last renewal response
 	recalledAt time.Duration           // when the server last pushed a recall, which lacks the remaining time
@@ -228,7 +230,7 @@ type releaseState struct {
 	outcome      *pb.Outcome // see Lock.SetOutcome
 	closed       bool        // the client was closed before; otherwise the caller must call releases.Done
 	otherCluster bool        // the lease is in a cluster that has been replaced
-	inDoubt      bool        // the lock was in doubt
+	inDoubt      bool        // the lock was in doubt, and has an implicit lease
 }
 
 // beginRelease makes Close wait for a release or revocation. The caller must hold r.mu.
@@ -271,7 +273,7 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 		r.end(l.session, cause)
 	}
 	state = r.beginRelease(l.session)
-	state.inDoubt = inDoubt
+	state.inDoubt = inDoubt && l.session.implicit
 	if lost == nil {
 		state.outcome = l.outcome
 	}

@@ -7,19 +7,19 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// This file keeps Close from releasing a lock under which Do or Elect runs a function:
+// This file keeps Close from releasing a lock under which Do, Elect or Divide runs a function:
 //
 //	beginWork -> Close cancels the lock's context, but keeps renewing -> endWork releases the lock
 
-// beginWork records that a function is about to run under a lock that no caller has seen yet. It fails
-// if Close has already released the lock.
-func (r *renewal) beginWork(l *Lock) error {
+// beginWork records that a function is about to run under a lease that no caller has seen yet. It fails
+// if Close has already released the lease.
+func (r *renewal) beginWork(s *session) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
 		return ErrClosed
 	}
-	l.session.working = true
+	s.working = true
 	return nil
 }
 
@@ -45,9 +45,8 @@ func (r *renewal) stopWorking(s *session) bool {
 	return s.kept
 }
 
-// endWork releases the lock if Close has kept it. If no server responds in time, the lease expires.
-func (l *Lock) endWork() {
-	c, s := l.client, l.session
+// endWork ends a session's lease if Close has kept it. If no server responds in time, the lease expires.
+func (c *Client) endWork(s *session) {
 	if !c.renewal.stopWorking(s) {
 		return
 	}
@@ -57,6 +56,9 @@ func (l *Lock) endWork() {
 	defer cancel()
 	for { // connections.retry may refuse calls by now
 		op := abandonOperation(&pb.AbandonRequest{RequestId: s.request})
+		if !s.implicit {
+			op = endLeaseOperation(s.id)
+		}
 		_, err := c.conns.tryRound(ctx, op, attemptOptions{timeout: c.conns.attemptTimeout()}, isFinal)
 		if err == nil || isFinal(err) || !sleep(ctx, 100*time.Millisecond) {
 			return

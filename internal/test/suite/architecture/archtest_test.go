@@ -56,6 +56,7 @@ var allowedImports = map[string][]string{
 	"internal/clientnet":        {},
 	"internal/connerr":          {},
 	"internal/console":          {},
+	"internal/division":         {},
 	"internal/duration":         {},
 	"internal/enclosing":        {"fence"},
 	"internal/escape":           {},
@@ -69,8 +70,8 @@ var allowedImports = map[string][]string{
 		"transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1",
 	},
 	"client": {
-		"internal/clientnet", "internal/connerr", "internal/duration", "internal/enclosing", "internal/featurelevel", "internal/tlsfiles", "internal/userfile",
-		"fence", "proto/distlock/v1", "proto/reason", "proto/wire",
+		"internal/clientnet", "internal/connerr", "internal/division", "internal/duration", "internal/enclosing", "internal/featurelevel",
+		"internal/tlsfiles", "internal/userfile", "fence", "proto/distlock/v1", "proto/reason", "proto/wire",
 	},
 	"client/clienttest": {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},
 	"internal/auth":     {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile"},

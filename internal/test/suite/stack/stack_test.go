@@ -123,6 +123,7 @@ func (w *world) run() {
 			w.checkRecovery(nil)
 		}
 	}
+	w.checkDivision()
 	w.cancel()
 	w.tasks.Wait()
 	w.checkHistory()

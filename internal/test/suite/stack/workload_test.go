@@ -29,6 +29,7 @@ type workload struct {
 	clientHosts []string       // those that faults may hit
 	operator    *client.Client // no fault hits its host
 	watchers    []*watcher
+	division    division
 	recorder    recorder
 	sending     chan struct{} // see announceRequest
 }
@@ -122,6 +123,10 @@ func (w *world) startWorkload() {
 		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", 10*time.Second, pause) })
 	}
 	spawn(func(r *rand.Rand) { w.renewByHand(r, script) })
+	for i := range 3 {
+		u := newUser(fmt.Sprint("divider", i+1))
+		spawn(func(r *rand.Rand) { w.divide(r, u) })
+	}
 	for _, name := range voters {
 		x := &watcher{user: w.connect("watcher-"+name, w.member(name))}
 		w.watchers, w.clientHosts = append(w.watchers, x), append(w.clientHosts, x.host)

@@ -1,0 +1,107 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/distlock/distlock/internal/division"
+)
+
+// Divide makes this process a worker in a group that shares a list of items, such as tenants or shards. It
+// calls work on a separate goroutine for each item of its share. When workers join, leave or die, the group moves as
+// few items as it can to keep the shares within one of each other.
+//
+// Each item is the lock GROUP/items/ITEM, so send l.Pass() with every write. The context of work is canceled
+// when the item should move, and when its lock is lost. After a request to move, the lock stays held until work returns,
+// so it can save its progress. context.Cause is then ErrRecalled.
+//
+// If work returns or panics before that, the worker keeps the item and calls work again: after one second, or after
+// up to 30 seconds if it keeps failing. See OnItemError.
+//
+// Divide outlasts outages, and joins again if it loses its lease. When ctx is done or the client is closed, it hands its items over,
+// and returns once every call of work has returned. The error is that of ctx, ErrClosed, that of the
+// first call of items, or a refusal such as ErrDenied.
+func (c *Client) Divide(ctx context.Context, group string, items Items, work func(ctx context.Context, item string, l *Lock) error, opts ...DivideOption) error {
+	o := divideOptions{ttl: DefaultTTL, settle: 3 * time.Second, refresh: 5 * time.Second}
+	o.onError = func(item string, err error) {
+		slog.Warn("distlock: an item failed", "group", group, "item", item, "error", err)
+	}
+	for _, opt := range opts {
+		opt.divide(&o)
+	}
+	switch {
+	case group == "":
+		return invalid("group", "the group needs a name")
+	case o.settle < 0:
+		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", o.settle))
+	case o.refresh <= 0:
+		return invalid("refresh", fmt.Sprintf("RefreshItems must be positive, got %v", o.refresh))
+	}
+	first, err := items(ctx)
+	if err != nil {
+		return fmt.Errorf("listing the items of group %q: %w", group, err)
+	}
+	w := &worker{client: c, group: division.Group(group), work: work, divideOptions: o}
+	return w.run(ctx, items, division.NewList(first))
+}
+
+// Items returns the current items of a group, in any order. Divide calls it regularly. If a call
+// fails, the worker keeps the previous list. Workers may have different lists for a while.
+type Items func(ctx context.Context) ([]string, error)
+
+// FixedItems returns Items for a list that does not change.
+func FixedItems(items ...string) Items {
+	return func(context.Context) ([]string, error) { return items, nil }
+}
+
+// ErrItemStuck is reported when a function has not returned one TTL after its context was canceled. Its item
+// does not move until it returns, or until an operator breaks the lock.
+var ErrItemStuck = errors.New("the function has not returned since its context was canceled")
+
+// DivideOption is an option for Client.Divide. TTL, MaxDoubt and Owner also apply.
+type DivideOption interface{ divide(*divideOptions) }
+
+type divideOptions struct {
+	ttl             time.Duration
+	lease           []GrantOption
+	settle, refresh time.Duration
+	onError         func(item string, err error)
+}
+
+type divideOption func(*divideOptions)
+
+func (f divideOption) divide(o *divideOptions) { f(o) }
+
+func (s OwnerOption) divide(o *divideOptions) { o.lease = append(o.lease, s) }
+
+func (f LeaseOption) divide(o *divideOptions) {
+	const unset = -1
+	set := acquireOptions{ttl: unset}
+	f(&set)
+	if set.ttl == unset {
+		o.lease = append(o.lease, f)
+	} else {
+		o.ttl = set.ttl
+	}
+}
+
+// Settle sets how long a new worker waits before it takes items from the others. The default is 3 seconds.
+// Workers that start within that time begin without moves, and a worker that replaces another inherits its items.
+func Settle(d time.Duration) DivideOption {
+	return divideOption(func(o *divideOptions) { o.settle = d })
+}
+
+// RefreshItems sets how often Divide asks for the list of items. The default is 5 seconds.
+func RefreshItems(d time.Duration) DivideOption {
+	return divideOption(func(o *divideOptions) { o.refresh = d })
+}
+
+// OnItemError sets a callback for the errors that Divide survives: those that work returns, its panics, ErrItemStuck, and the
+// server's refusal of an item's lock. item is "" if the list could not be refreshed or the group could not be read. The default
+// logs to log/slog. See WithOnWarning for how callbacks run.
+func OnItemError(fn func(item string, err error)) DivideOption {
+	return divideOption(func(o *divideOptions) { o.onError = fn })
+}
