@@ -5,7 +5,7 @@ The client's background loop is the test's own, so every run is the same.
 
 import asyncio
 import functools
-from typing import Any, Awaitable, Callable, Dict, List, Optional, Tuple
+from typing import Any, Awaitable, Callable, Dict, List, Tuple
 
 import pytest
 from network import Clock

@@ -7,6 +7,7 @@ from typing import Any, AsyncIterator, Awaitable, Callable, Dict, Optional, Tupl
 from .acquisition import Acquisition
 from .blocks import Blocks, current_caller
 from .core import Core
+from .divide import AsyncItems, OnError, checked_settings, divide_async, in_tasks
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
 from .holds import Hold, Wanted, state_of
@@ -251,6 +252,26 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         if cancelled:
             raise cancelled
         return deposed, leading
+
+    async def divide(
+        self,
+        group: str,
+        items: AsyncItems,
+        work: Callable[[str, AsyncHeldLock], Awaitable[object]],
+        *,
+        ttl: float = 30,
+        owner: str = "",
+        settle: float = 3,
+        refresh: float = 5,
+        on_error: Optional[OnError] = None,
+    ) -> None:
+        """See Client.divide. It runs work(item, lock) in a task per item, and cancels that task when
+        the item should move or its lock is lost. items may be a coroutine function.
+
+        When the calling task is canceled, divide hands its items over and waits for those tasks.
+        """
+        settings = checked_settings(group, ttl, owner, settle, refresh, on_error, AsyncHeldLock, in_tasks(work))
+        await divide_async(self._core, settings, items)
 
     async def close(self) -> None:
         """See Client.close."""

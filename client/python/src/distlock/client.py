@@ -3,12 +3,14 @@
 import asyncio
 import os
 import sys
+import threading
 from types import TracebackType
 from typing import Any, AsyncIterator, Callable, Dict, Iterator, Optional, Type, TypeVar
 
 from .acquisition import Acquisition
 from .blocks import Blocks, current_caller, in_signal_handler
 from .core import Core
+from .divide import Items, OnError, checked_settings, divide, in_threads
 from .errors import DistlockError
 from .history import History, When, read_instant, read_period
 from .holds import Hold, Wanted, state_of
@@ -281,10 +283,44 @@ class Client(BaseClient[LockRequest]):
                 return result
             options.pop("replace", None)
 
+    def divide(
+        self,
+        group: str,
+        items: Items,
+        work: Callable[[str, HeldLock, threading.Event], object],
+        *,
+        ttl: float = 30,
+        owner: str = "",
+        settle: float = 3,
+        refresh: float = 5,
+        on_error: Optional[OnError] = None,
+        stop: Optional[threading.Event] = None,
+    ) -> None:
+        """Makes this process a worker in a group that shares items, such as tenants or shards.
+
+        It calls work(item, lock, stop) in a thread for each item of its share. That stop is set when
+        the item should move, and when its lock is lost. After a request to move, the lock stays held
+        until work returns. If work returns or raises earlier, the worker keeps the item and calls it
+        again: after one second, or after up to 30 seconds if it keeps failing.
+
+        items       a list of strings, or a function that returns the current list
+        settle      the seconds that a new worker waits before it takes items from the others
+        refresh     the seconds between calls of items
+        on_error    called with the item and the exception when work fails or does not stop, or the
+                    server refuses the item; the item is "" if items fails; the default logs it
+        stop        makes divide hand its items over and return
+
+        divide outlasts outages. It also hands its items over, and waits for work, before it raises:
+        after Ctrl-C or sys.exit in a signal handler, when the client is closed, or for a refusal
+        such as DeniedError.
+        """
+        settings = checked_settings(group, ttl, owner, settle, refresh, on_error, HeldLock, in_threads(work))
+        divide(self._core, settings, items, stop or threading.Event())
+
     def close(self) -> None:
         """Releases all of the client's locks and cancels its waits, within two seconds.
 
-        If another thread or task is in a with block or leads an election, its lock's check raises
+        If another thread or task is in a with block, leads an election or works on an item, its lock's check raises
         ReleasedError, and close waits for it. If it takes longer, its lock is renewed until it ends.
         In a signal handler, the interrupted block also keeps its lock, and close does not wait for it.
         """

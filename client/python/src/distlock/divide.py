@@ -1,0 +1,134 @@
+"""The parts of divide that run the caller's code, in threads or in the caller's event loop."""
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import threading
+from typing import Any, Awaitable, Callable, Iterable, Optional, Union
+
+from . import validate
+from .callbacks import Runner
+from .clock import monotonic
+from .core import Core
+from .division import ItemList
+from .thread import loop, run, run_async
+from .worker import Outcome, Settings, Worker
+
+Items = Union[Iterable[str], Callable[[], Iterable[str]]]
+AsyncItems = Union[Items, Callable[[], Awaitable[Iterable[str]]]]
+OnError = Callable[[str, BaseException], object]
+Start = Callable[[str, Any, Outcome], Callable[[], object]]
+
+STOP_POLL = 0.1  # seconds
+
+_starter = Runner("distlock-divide")  # starting a thread waits for it, which would delay the renewals
+
+
+def checked_settings(group: str, ttl: float, owner: str, settle: float, refresh: float, on_error: Optional[OnError], new_hold: Any, start: Start) -> Settings:
+    """Validates the arguments of divide."""
+
+    def log(item: str, error: BaseException) -> None:
+        logging.getLogger("distlock").warning("item %r of group %r failed", item, group, exc_info=error)
+
+    if not validate.string("group", group):
+        raise validate.invalid("group", "must not be empty")
+    ttl, refresh = validate.seconds("ttl", ttl, positive=True), validate.seconds("refresh", refresh, positive=True)
+    return Settings(group, ttl, validate.string("owner", owner), validate.seconds("settle", settle), refresh, on_error or log, new_hold, start)
+
+
+def in_threads(work: Callable[[str, Any, threading.Event], object]) -> Start:
+    """Returns a Start that calls work in a new thread."""
+    if inspect.iscoroutinefunction(work):
+        raise validate.invalid("work", "is a coroutine function; use AsyncClient.divide")
+
+    def start(item: str, lock: Any, finish: Outcome) -> Callable[[], object]:
+        stop = threading.Event()
+
+        def call() -> None:
+            try:
+                work(item, lock, stop)
+            except BaseException as e:
+                finish(e)
+            else:
+                finish(None)
+            stop.set()  # for threads that work has left behind
+
+        def begin() -> None:
+            try:
+                threading.Thread(target=call, name=f"distlock-item-{item}", daemon=True).start()
+            except RuntimeError as e:  # the program is exiting, or has too many threads
+                finish(e)
+
+        _starter.add(begin)
+        return stop.set
+
+    return start
+
+
+def in_tasks(work: Callable[[str, Any], Awaitable[object]]) -> Start:
+    """Returns a Start that calls work in a new task of the running event loop."""
+    caller = asyncio.get_running_loop()
+
+    def start(item: str, lock: Any, finish: Outcome) -> Callable[[], object]:
+        task: Optional["asyncio.Task[None]"] = None
+
+        async def call() -> None:
+            await work(item, lock)  # inside the task, so that it captures every error, even if work is not async
+
+        def begin() -> None:
+            nonlocal task
+            task = caller.create_task(call())
+            task.add_done_callback(lambda ended: finish(asyncio.CancelledError() if ended.cancelled() else ended.exception()))
+
+        def stop() -> None:
+            with contextlib.suppress(RuntimeError):  # the caller's loop is closed
+                caller.call_soon_threadsafe(lambda: task and task.cancel())
+
+        try:
+            caller.call_soon_threadsafe(begin)
+        except RuntimeError as e:
+            finish(e)
+        return stop
+
+    return start
+
+
+def divide(core: Core, settings: Settings, items: Items, stop: threading.Event) -> None:
+    """Runs a worker, and refreshes its list in the calling thread."""
+    core.own()
+    worker = Worker(core, settings, ItemList(items() if callable(items) else items))
+    try:
+        run(worker.begin())
+        listed_at = monotonic()
+        while not stop.wait(STOP_POLL) and not worker.has_failed:
+            if callable(items) and monotonic() - listed_at >= settings.refresh:
+                try:
+                    run(worker.set_list(ItemList(items())))
+                except Exception as e:
+                    loop().call_soon_threadsafe(worker.report, "", e)
+                listed_at = monotonic()
+    finally:
+        run(worker.leave())
+
+
+async def divide_async(core: Core, settings: Settings, items: AsyncItems) -> None:
+    """Runs a worker, and refreshes its list in the calling task."""
+
+    async def read() -> ItemList:
+        result = items() if callable(items) else items
+        return ItemList(await result if isinstance(result, Awaitable) else result)
+
+    core.own()
+    worker = Worker(core, settings, await read())
+    try:
+        await run_async(worker.begin())
+        while not worker.has_failed:
+            await run_async(worker.wait(settings.refresh))
+            if callable(items) and not worker.has_failed:
+                try:
+                    await run_async(worker.set_list(await read()))
+                except Exception as e:
+                    loop().call_soon_threadsafe(worker.report, "", e)
+    finally:
+        await run_async(worker.leave())

@@ -1,0 +1,146 @@
+"""The rules by which a group of workers divides items, without any I/O.
+
+The Go client follows the same rules; "Dividing work" in proto/DESIGN.md states them. A wrong view
+causes a needless move, but never two holders, because every item is an ordinary lock.
+"""
+
+import hashlib
+import re
+import zlib
+from typing import Dict, Iterable, List, Tuple
+
+from . import validate
+
+
+class ItemList:
+    """One worker's list of items."""
+
+    def __init__(self, items: Iterable[str]) -> None:
+        if isinstance(items, (str, bytes)):
+            raise validate.invalid("items", f"must be a list of strings, or a function that returns one; got {items!r}")
+        self.members = frozenset(validate.string("each item", item) for item in items)
+        self.items = sorted(self.members)
+        self.digest = hashlib.sha256("\n".join(self.items).encode()).hexdigest()[:8]
+
+
+class View:
+    """What one worker knows about its group. It may be out of date.
+
+    granted, queued and left may repeat what the view already reflects, because a listing of several
+    pages overlaps with the events that follow it.
+    """
+
+    def __init__(self, group: str) -> None:
+        self._item_prefix = item_lock(group, "")
+        self._member_lock = re.compile(re.escape(group) + r"/workers/([0-9]{1,19})/[0-9]{1,9}-([0-9a-f]{8})")
+        self._members: Dict[str, Tuple[int, str]] = {}  # lease and digest, by lock; a worker has two while it changes its list
+        self.lines: Dict[str, List[int]] = {}  # by item: the lease that holds it, if any, and then those that wait
+
+    def granted(self, lock: str, lease: int) -> None:
+        """Records that a lease holds a lock."""
+        self.left(lock, lease)
+        member = self._member_lock.fullmatch(lock)
+        if lock.startswith(self._item_prefix):
+            self.lines.setdefault(lock[len(self._item_prefix) :], []).insert(0, lease)
+        elif member and member[1] == str(lease):
+            self._members[lock] = lease, member[2]
+
+    def queued(self, lock: str, lease: int) -> None:
+        """Records that a lease waits for a lock."""
+        if lock.startswith(self._item_prefix):
+            self.left(lock, lease)
+            self.lines.setdefault(lock[len(self._item_prefix) :], []).append(lease)
+
+    def left(self, lock: str, lease: int) -> None:
+        """Records that a lease no longer holds a lock or waits for it."""
+        item = lock[len(self._item_prefix) :]
+        if lock.startswith(self._item_prefix) and self.in_line(item, lease):
+            self.lines[item].remove(lease)
+            if not self.lines[item]:
+                del self.lines[item]
+        elif lock in self._members and self._members[lock][0] == lease:
+            del self._members[lock]
+
+    def in_line(self, item: str, lease: int) -> bool:
+        """Reports whether a lease holds an item or waits for it."""
+        return lease in self.lines.get(item, ())
+
+    def is_wanted(self, item: str, lease: int) -> bool:
+        """Reports whether another lease is in line for an item behind the given one."""
+        return self.in_line(item, lease) and self.lines[item][-1] != lease
+
+    def digests(self) -> Dict[int, str]:
+        """Returns the digest of each member's list, by lease."""
+        return dict(sorted(self._members.values()))
+
+    def owners(self) -> Dict[str, int]:
+        """Returns the members that will have the items once all moves in progress are done."""
+        members = self.digests()
+        return {item: line[-1] for item, line in self.lines.items() if line[-1] in members}
+
+
+def item_lock(group: str, item: str) -> str:
+    """Returns the name of an item's lock."""
+    return f"{group}/items/{item}"
+
+
+def member_lock(group: str, lease: int, listed: ItemList) -> str:
+    """Returns the name of the lock by which a lease joins a group."""
+    return f"{group}/workers/{lease}/{len(listed.items)}-{listed.digest}"
+
+
+def plan(listed: ItemList, owners: Dict[str, int], members: List[int]) -> Dict[str, int]:
+    """Returns the fewest moves that give every item to a member, in even shares. members is sorted."""
+    pool = [item for item in listed.items if item not in owners]
+    loads: Dict[int, List[str]] = {member: [] for member in members}
+    for item, owner in owners.items():
+        loads[owner].append(item)
+    base, remainder = divmod(len(pool) + len(owners), len(members))
+    full_first = sorted(members, key=lambda member: len(loads[member]) <= base)
+    quotas = {member: base + (rank < remainder) for rank, member in enumerate(full_first)}
+    for member in members:
+        surplus = len(loads[member]) - quotas[member]
+        if surplus > 0:
+            pool += sorted(loads[member])[:surplus]
+    receivers = [member for member in members for _ in range(quotas[member] - len(loads[member]))]
+    return dict(zip(pool, receivers))
+
+
+class Planner:
+    """Chooses the items that one member requests.
+
+    settled_at  until then, the member takes no items from others, and none at all in a new group
+    patience    how long an item may wait for a member with a different list, which may not include it
+    """
+
+    def __init__(self, lease: int, settled_at: float, patience: float) -> None:
+        self._lease = lease
+        self._settled_at = settled_at
+        self._patience = patience
+        self._group_runs = False  # another member has had an item
+        self._neglected: Dict[str, float] = {}  # items that wait for such a member, and since when
+
+    def choose(self, view: View, listed: ItemList, requested: Iterable[str], now: float) -> Tuple[List[str], bool]:
+        """Returns the items to request now, and whether more may become due without any event."""
+        me, digests, owners = self._lease, view.digests(), view.owners()
+        if me not in digests:
+            return [], False
+        digests[me] = listed.digest
+        self._group_runs = self._group_runs or any(owner != me for owner in owners.values())
+        owners.update((item, me) for item in requested if not view.in_line(item, me))  # the view is behind
+        members = sorted(digests)
+        peers = [member for member in members if digests[member] == listed.digest]
+        is_settled = now >= self._settled_at
+        chosen: List[str] = []
+        neglected: Dict[str, float] = {}
+        for item, to in plan(listed, owners, members).items():
+            is_orphan = item not in owners
+            if is_orphan and digests[to] != listed.digest:
+                neglected[item] = self._neglected.get(item, now)
+                if now - neglected[item] >= self._patience:  # one rescuer per item, or a slow server would get a request from every member
+                    to = peers[zlib.crc32(item.encode()) % len(peers)]
+            may_take = is_settled or (is_orphan and self._group_runs)
+            if to == me and may_take and item in listed.members and not view.in_line(item, me):
+                chosen.append(item)
+        self._neglected = neglected
+        return chosen, not is_settled or bool(neglected)

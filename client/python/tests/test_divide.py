@@ -1,0 +1,216 @@
+"""Tests of divide. They wait for states, and assert nothing about how long that takes."""
+
+import asyncio
+import collections
+import contextlib
+import threading
+import time
+import uuid
+
+import pytest
+
+import distlock
+from distlock import worker
+from distlock.division import ItemList, Planner, View, member_lock, plan
+
+
+def until(condition):
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.005)
+
+
+class Group:
+    """Workers with threads or asyncio, and a record of what they run."""
+
+    def __init__(self, endpoint, stack):
+        self.endpoint, self.stack, self.name = endpoint, stack, uuid.uuid4().hex
+        self.items = [f"{i:02}" for i in range(12)]
+        self.running, self.starts, self.errors, self.raised = {}, [], [], []
+        self.operator = stack.enter_context(distlock.Client(endpoint))
+
+    @contextlib.contextmanager
+    def record(self, who, item, lock):
+        self.running[lock.token] = who, item
+        self.starts.append(item)
+        try:
+            yield
+        finally:
+            del self.running[lock.token]
+
+    def join(self, kind, items=None, before=lambda item, lock: None, after=lambda item, lock: None, **options):
+        """Starts a worker, and returns its client and a function that makes it leave."""
+        who, stop = object(), threading.Event()
+        client = (distlock.Client if kind == "threads" else distlock.AsyncClient)(self.endpoint)
+        options = {"settle": 0, "refresh": 0.05, "on_error": lambda *report: self.errors.append(report), **options}
+
+        def work(item, lock, stop):
+            with self.record(who, item, lock):
+                before(item, lock)
+                stop.wait()
+                after(item, lock)
+
+        async def work_async(item, lock):
+            with self.record(who, item, lock):
+                before(item, lock)
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    await asyncio.to_thread(after, item, lock)
+
+        async def run_async():
+            task = asyncio.create_task(client.divide(self.name, items or (lambda: self.items), work_async, **options))
+            task.add_done_callback(lambda _: stop.set())
+            await asyncio.to_thread(stop.wait)
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+        def run():
+            try:
+                if kind == "threads":
+                    client.divide(self.name, items or (lambda: self.items), work, stop=stop, **options)
+                else:
+                    asyncio.run(run_async())
+            except distlock.DistlockError as e:
+                self.raised.append(e)
+
+        def leave():
+            stop.set()
+            thread.join()
+
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        self.stack.callback(leave)
+        return client, leave
+
+    def loads(self):
+        running = list(self.running.values())
+        is_complete = sorted(item for _, item in running) == self.items
+        return sorted(collections.Counter(who for who, _ in running).values()) if is_complete else None
+
+    def locks(self):
+        return list(self.operator.list(self.name + "/"))
+
+
+@pytest.fixture
+def group(distlock_server, monkeypatch):
+    monkeypatch.setattr(worker, "FIRST_RESTART_PAUSE", 0.01)
+    monkeypatch.setattr(worker, "REJOIN_PAUSE", 0.01)
+    with contextlib.ExitStack() as stack:
+        yield Group(distlock_server, stack)
+
+
+both = pytest.mark.parametrize("kind", ["threads", "asyncio"])
+
+
+def test_protocol():
+    """The Go client's tests have the same values."""
+    listed = ItemList(["é", "b", "a", "c", "b", "d", "e"])
+    assert member_lock("g", 7, listed) == "g/workers/7/6-a23d577b"
+    assert plan(listed, {"a": 2, "b": 2, "c": 2, "d": 2, "x": 2}, [1, 2, 3]) == {"e": 1, "é": 1, "a": 3, "b": 3}
+
+
+def test_new_member_settles_and_neglected_items_get_one_rescuer():
+    listed, view = ItemList(str(i) for i in range(40)), View("g")
+    view.granted(member_lock("g", 4, ItemList([])), 4)
+    for lease in 1, 2, 3:
+        view.granted(member_lock("g", lease, listed), lease)
+    planners = [Planner(lease, settled_at=1, patience=2) for lease in (1, 2, 3)]
+    for now, want in (0, 0), (1, 30), (2, 40):
+        chosen = [item for planner in planners for item in planner.choose(view, listed, [], now)[0]]
+        assert len(chosen) == len(set(chosen)) == want
+
+
+def test_threads_and_asyncio_share_a_group(group):
+    _, leave_first = group.join("threads")
+    until(lambda: group.loads() == [12])
+    _, leave_second = group.join("asyncio")
+    until(lambda: group.loads() == [6, 6])
+    group.join("threads", settle=3600)
+    until(lambda: len(group.locks()) == 12 + 3)
+    leave_first()
+    until(lambda: group.loads() == [6, 6])  # the replacement inherits the items before it has settled
+    assert len(group.starts) == 12 + 6 + 6
+    group.items = [*group.items[4:], "new"]
+    until(group.loads)
+    leave_second()
+    until(lambda: group.loads() == [9] and len(group.locks()) == 9 + 1)
+    assert not group.errors
+
+
+@both
+def test_item_is_lent_after_its_function_has_returned(group, kind):
+    saved = []
+    group.join(kind, after=lambda item, lock: saved.append(lock.check() or item))
+    until(group.loads)
+    with group.operator.lock(f"{group.name}/items/03"):
+        assert saved == ["03"]
+    group.operator.recall(f"{group.name}/items/04", within=3600)
+    until(lambda: group.loads() and len(group.starts) == 14)
+
+
+@both
+def test_worker_joins_again_after_it_loses_its_locks(group, kind):
+    group.join(kind, ttl=20)
+    until(group.loads)
+    for lock in group.locks():
+        group.operator.force_release(lock.name)
+    until(lambda: group.loads() and len(group.starts) == 24)
+    distlock.thread.run(group.operator._core.call(distlock.proto.v1_pb2.RevokeRequest(lease_id=group.locks()[0].holders[0].lease_id)))
+    until(lambda: group.loads() and len(group.starts) == 36)
+
+
+@both
+def test_bad_items_do_not_stop_the_others(group, kind):
+    def fail(item, lock):
+        if item == "fails":
+            tokens.append(lock.token)
+            raise KeyError(item)
+
+    tokens = []
+    group.join(kind, [*group.items, "fails", "bad\0name"], before=fail)
+    until(lambda: len(tokens) >= 3 and group.loads() and len({item for item, _ in group.errors}) == 2)
+    assert {(item, type(error)) for item, error in group.errors} == {("fails", KeyError), ("bad\0name", distlock.InvalidError)}
+    assert len(set(tokens)) == 1
+
+
+@both
+def test_failed_listing_keeps_the_list(group, kind):
+    lists = [group.items]
+    group.join(kind, lists.pop)
+    until(lambda: group.loads() and group.errors)
+    assert group.errors[0][0] == "" and isinstance(group.errors[0][1], IndexError)
+
+
+@both
+def test_close_keeps_items_until_their_functions_return(group, kind, monkeypatch):
+    monkeypatch.setattr(distlock.core, "CLOSE_TIMEOUT", 0.01)
+    may_return, group.items = threading.Event(), ["a"]
+    client, _ = group.join(kind, after=lambda item, lock: may_return.wait())
+    until(group.loads)
+    client.close() if kind == "threads" else asyncio.run(client.close())
+    held = group.operator.get(f"{group.name}/items/a").holders
+    monkeypatch.undo()
+    may_return.set()
+    assert held
+    until(lambda: group.raised and not group.locks())
+    assert isinstance(group.raised[0], distlock.ClosedError)
+
+
+def test_closed_item_is_queued_for(group):
+    group.items = ["a"]
+    group.operator.lock(f"{group.name}/items/a", at_least=3600).acquire().release()
+    group.join("threads")
+    until(lambda: group.operator.get(f"{group.name}/items/a").waiters)
+
+
+def test_mistakes_are_rejected(group):
+    async def coroutine(item, lock, stop):
+        pass
+
+    good = {"group": "g", "items": ["a"], "work": print}
+    for mistake in {"group": ""}, {"group": "a\0"}, {"items": "abc"}, {"items": [1]}, {"work": coroutine}, {"ttl": 0}, {"refresh": 0}, {"settle": -1}:
+        with pytest.raises(distlock.InvalidError):
+            group.operator.divide(**{**good, **mistake})
