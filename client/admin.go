@@ -238,7 +238,8 @@ func healthOf(r *pb.HealthResponse) Health {
 		Issuers: mapSlice(r.GetIssuers(), func(i *pb.Issuer) Issuer {
 			return Issuer{Name: i.GetName(), URL: i.GetUrl(), Audience: i.GetAudience(), Keys: int(i.GetKeys()), Trouble: i.GetTrouble()}
 		}),
-		Caps: mapSlice(r.GetCaps(), capReached), RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),
+		Caps:         mapSlice(r.GetCaps(), capReached),
+		RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),
 	}
 	if d := r.GetDisk(); d != nil {
 		h.Disk = &Disk{

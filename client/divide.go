@@ -33,8 +33,8 @@ func (c *Client) Divide(ctx context.Context, group string, items Items, work fun
 		opt.divide(&o)
 	}
 	switch {
-	case group == "":
-		return invalid("group", "the group needs a name")
+	case !division.Group(group).IsValid():
+		return invalid("group", fmt.Sprintf(`the group needs a name without "/items/", got %q`, group))
 	case o.settle < 0:
 		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", o.settle))
 	case o.refresh <= 0:

@@ -1,10 +1,12 @@
 package lease
 
 import (
+	"iter"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -86,6 +88,7 @@ type GroupStatus struct {
 	OldestHold, OldestWait time.Duration
 	LastRelease            int64 // stamp of the last clean release; 0 if none is known
 	LastSuccess            int64 // likewise, for a release that reported success
+	Workers, Unowned       int   // members of the groups that divide items, and their items without a holder
 }
 
 // GroupStatus returns the state of each group by number, or nil without groups. Its cost is linear
@@ -120,7 +123,21 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 		}
 		return true
 	})
+	for name, census := range division.Count(heldNames(view)) {
+		status := &all[s.groups.groupOf(name.ItemLock(""))]
+		status.Workers += len(census.Members)
+		status.Unowned += census.Unowned()
+	}
 	return all
+}
+
+// heldNames yields the names of the locks in each hold.
+func heldNames(view *machine.View) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		view.EachAcquisition(func(names []string, granted bool, _ int64) bool {
+			return !granted || !slices.ContainsFunc(names, func(name string) bool { return !yield(name) })
+		})
+	}
 }
 
 // observeGroups reports the end of a wait or a hold to the observer. The loop sees only the events

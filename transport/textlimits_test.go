@@ -25,12 +25,14 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// statusOnlyManager reports that it is the leader, and panics on any other call.
+// statusOnlyManager reports that it is the leader, ignores refusals, and panics on any other call.
 type statusOnlyManager struct{ Manager }
 
 func (statusOnlyManager) Status() lease.Status {
 	return lease.Status{Leader: true, Level: machine.NewestLevel}
 }
+
+func (statusOnlyManager) CountRefusal(lease.Operation, string) {}
 
 // TestPermissionComesBeforeWork checks that an unauthorized call is denied and audited before
 // any lock is read.

@@ -110,6 +110,12 @@ func (f *releaseFlags) check() error {
 		return cmdline.Usage("--token must be a fencing token, which is never 0")
 	case isPlain && f.by != "":
 		return cmdline.Usage("--by requires --ask or --force")
+	}
+	return f.checkOutcome(isPlain)
+}
+
+func (f *releaseFlags) checkOutcome(isPlain bool) error {
+	switch {
 	case f.outcome != "" && f.outcome != "succeeded" && f.outcome != "failed":
 		return cmdline.Usage("--outcome must be succeeded or failed, got %.40q; put other text in --detail", f.outcome)
 	case f.outcome != "" && !isPlain:

@@ -128,7 +128,7 @@ transfers leadership, and waits for calls to finish.`
 		}
 		help(cmd, args)
 	})
-	addGroup(root, "Everyday", runCommand(), lockCommand(), leaseCommand(), doctorCommand())
+	addGroup(root, "Everyday", runCommand(), lockCommand(), leaseCommand(), workersCommand(), doctorCommand())
 	addGroup(root, "Client Setup", contextCommand(), whoamiCommand(), fenceCommand(), mcpCommand(), completion.Command())
 	addGroup(root, "Server", serveCmd, serve.ConfigCommand(), clusterCommand(), certCommand(), policyCommand(), tokenCommand())
 	root.AddCommand(demoCommand(), benchCommand(), kubernetesBootstrapCommand(), versionCommand())

@@ -19,11 +19,16 @@ import (
 // Group is the name of a group. The names of its locks begin with it.
 type Group string
 
+const itemsInfix, workersInfix = "/items/", "/workers/"
+
+// IsValid reports whether the group's name is neither empty nor ambiguous.
+func (g Group) IsValid() bool { return g != "" && !strings.Contains(g.Prefix(), itemsInfix) }
+
 // Prefix returns the common prefix of the group's locks.
 func (g Group) Prefix() string { return string(g) + "/" }
 
 // ItemLock returns the name of an item's lock.
-func (g Group) ItemLock(item string) string { return string(g) + "/items/" + item }
+func (g Group) ItemLock(item string) string { return string(g) + itemsInfix + item }
 
 // Item returns the item that a lock stands for, if it is an item lock of the group.
 func (g Group) Item(lock string) (item string, ok bool) {
@@ -33,7 +38,7 @@ func (g Group) Item(lock string) (item string, ok bool) {
 // MemberLock returns the name of the lock by which a lease joins the group. The name describes the
 // worker's list, because events carry no metadata.
 func (g Group) MemberLock(lease uint64, list List) string {
-	return fmt.Sprintf("%s/workers/%d/%d-%s", g, lease, len(list.Items), list.Digest)
+	return fmt.Sprintf("%s%s%d/%d-%s", g, workersInfix, lease, len(list.Items), list.Digest)
 }
 
 // Member is a worker, as its membership lock describes it.
@@ -46,14 +51,18 @@ type Member struct {
 
 var memberLock = regexp.MustCompile(`^(.+)/workers/([0-9]{1,19})/([0-9]{1,9})-([0-9a-f]{8})$`)
 
-// ParseMember reports whether a lock with the given holder is a membership lock, in any group.
-func ParseMember(lock string, holder uint64) (Member, bool) {
-	parts := memberLock.FindStringSubmatch(lock)
-	if parts == nil || parts[2] != strconv.FormatUint(holder, 10) {
+// ParseMember reports whether a lock is a membership lock, in any group.
+func ParseMember(lock string) (Member, bool) {
+	if !strings.Contains(lock, workersInfix) { // much faster than the pattern
 		return Member{}, false
 	}
-	listed, _ := strconv.Atoi(parts[3]) // the pattern allows only small numbers
-	return Member{Group: Group(parts[1]), Lease: holder, Listed: listed, Digest: parts[4]}, true
+	parts := memberLock.FindStringSubmatch(lock)
+	if parts == nil {
+		return Member{}, false
+	}
+	lease, _ := strconv.ParseUint(parts[2], 10, 64) // the pattern allows only numbers that fit
+	listed, _ := strconv.Atoi(parts[3])
+	return Member{Group: Group(parts[1]), Lease: lease, Listed: listed, Digest: parts[4]}, true
 }
 
 // List is one worker's list of items.

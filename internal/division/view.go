@@ -21,7 +21,7 @@ func NewView(g Group) *View {
 func (v *View) Granted(lock string, lease uint64) {
 	if item, ok := v.group.Item(lock); ok {
 		v.lines[item] = slices.Insert(without(v.lines[item], lease), 0, lease)
-	} else if m, ok := ParseMember(lock, lease); ok && m.Group == v.group {
+	} else if m, ok := ParseMember(lock); ok && m.Group == v.group && m.Lease == lease {
 		v.members[lock] = m
 	}
 }

@@ -600,7 +600,8 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 		}
 	}
 	if list, ok := leaders.same(); !ok && !r.hasBrokenLinks {
-		r.add(Wrong, Cluster, "leader", "try again in a moment, because an election may be under way; if this persists, read their logs", "the members report different leaders: %s", list)
+		r.add(Wrong, Cluster, "leader", "try again in a moment, because an election may be under way; if this persists, read their logs",
+			"the members report different leaders: %s", list)
 	}
 	switch list, ok := digests.same(); {
 	case len(byStart) != 1: // nothing to compare

@@ -107,14 +107,18 @@ func TestDiagnose(t *testing.T) {
 			cut(r, 1, 2)
 			cut(r, 2, 0, 1)
 		}, []string{"wrong n3 peers n1 and n2 cannot reach n3 at n3.example:50052: timed out; n3 cannot reach n1 and n2"}},
-		"a principal at its cap":          {func(r *Report) { setCap(r, 5, 3) }, []string{`wrong cluster caps token:batch has 5 of at most 5 leases, of which the owner "leaky" has 5`}},
+		"a principal at its cap": {func(r *Report) { setCap(r, 5, 3) }, []string{
+			`wrong cluster caps token:batch has 5 of at most 5 leases, of which the owner "leaky" has 5`,
+		}},
 		"a principal that was at its cap": {func(r *Report) { setCap(r, 4, 3) }, []string{"hint cluster caps refused requests: 3"}},
 		"a cap that refuses nothing":      {func(r *Report) { setCap(r, 5, 0) }, []string{"hint cluster caps 5 of at most 5"}},
 		"a denied principal": {func(r *Report) { setRefused(r, "PERMISSION_DENIED", time.Hour) },
 			[]string{"hint cluster refusals to app1 (token:batch), because the policy does not allow the request"}},
 		"a principal that was denied long ago": {func(r *Report) { setRefused(r, "PERMISSION_DENIED", 2*time.Hour) }, nil},
-		"a rate limit":                         {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", time.Second) }, []string{"hint cluster refusals a cap or limit"}},
-		"a cap that has been raised":           {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", 2*time.Minute) }, nil},
+		"a rate limit": {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", time.Second) }, []string{
+			"hint cluster refusals a cap or limit",
+		}},
+		"a cap that has been raised": {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", 2*time.Minute) }, nil},
 		"a hot loop": {func(r *Report) {
 			r.Servers[0].Health.RefusedLocks = []client.Refusals{
 				{Name: "hot", LastMinute: 9000, Reason: "LOCK_HELD", Owner: "app1"}, {Name: "cron", LastMinute: 2, Reason: "LOCK_HELD"},
@@ -197,11 +201,13 @@ func TestDiagnose(t *testing.T) {
 		"a certificate that expires soon": {func(r *Report) { setPeerCertificate(r, now.AddDate(-1, 0, 0), now.AddDate(0, 0, 20)) },
 			[]string{"hint n1 peer certificate in 20 days"}},
 		"a new short-lived certificate": {func(r *Report) { setPeerCertificate(r, now, now.Add(24*time.Hour)) }, []string{"hint n1 peer certificate in 24 hours"}},
-		"an expired peer certificate":   {func(r *Report) { setPeerCertificate(r, time.Time{}, now.Add(-time.Hour)) }, []string{"wrong n1 peer certificate expired on"}},
-		"an expired certificate":        {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid only from"}},
-		"an unknown CA":                 {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not a trusted CA"}},
-		"another name":                  {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not valid for n1.example"}},
-		"a proxy in front of all":       {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 respond there"}},
+		"an expired peer certificate": {func(r *Report) { setPeerCertificate(r, time.Time{}, now.Add(-time.Hour)) }, []string{
+			"wrong n1 peer certificate expired on",
+		}},
+		"an expired certificate":  {func(r *Report) { r.Servers[0].Trouble = OutOfDate }, []string{"wrong n1 clients its certificate is valid only from"}},
+		"an unknown CA":           {func(r *Report) { r.Servers[0].Trouble = Untrusted }, []string{"wrong n1 clients not a trusted CA"}},
+		"another name":            {func(r *Report) { r.Servers[0].Trouble = Misnamed }, []string{"wrong n1 clients not valid for n1.example"}},
+		"a proxy in front of all": {func(r *Report) { r.Servers[0].Nodes = []string{"n1", "n2"} }, []string{"wrong n1 names n1 and n2 respond there"}},
 		"one name for several members": {func(r *Report) {
 			s := *r.Servers[0]
 			s.Address, s.Nodes, s.Shown = "all.example:50051", []string{"n1", "n2"}, nil

@@ -17,6 +17,7 @@ type Group struct {
 	OldestHold, OldestWait time.Duration
 	LastRelease            int64 // nanoseconds since 1970; 0 if none is known
 	LastSuccess            int64 // likewise
+	Workers, Unowned       int
 }
 
 // groupBuckets span from a short critical section to a job that takes a day.
@@ -73,11 +74,15 @@ var (
 	groupOldestWait  = desc("group_oldest_waiter_seconds", "How long a group's oldest waiter has been waiting; 0 if there is none.", "group")
 	groupLastRelease = desc("group_last_release_timestamp_seconds", "Time of a group's last clean release; 0 if none is known.", "group")
 	groupLastSuccess = desc("group_last_success_timestamp_seconds", "Time of a group's last release that reported success; 0 if none is known.", "group")
+	groupWorkers     = desc("group_workers", "Workers that divide items of a group among themselves.", "group")
+	groupUnowned     = desc("group_unowned_items", "Items that those workers list and nobody holds.", "group")
 )
 
 // Describe implements prometheus.Collector.
 func (*groupMetrics) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess} {
+	for _, d := range []*prometheus.Desc{
+		groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess, groupWorkers, groupUnowned,
+	} {
 		out <- d
 	}
 }
@@ -94,6 +99,8 @@ func (g *groupMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(groupOldestWait, s.OldestWait.Seconds())
 		gauge(groupLastRelease, time.Duration(s.LastRelease).Seconds())
 		gauge(groupLastSuccess, time.Duration(s.LastSuccess).Seconds())
+		gauge(groupWorkers, float64(s.Workers))
+		gauge(groupUnowned, float64(s.Unowned))
 	}
 }
 

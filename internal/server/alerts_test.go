@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -258,6 +260,53 @@ func TestEveryAlertFires(t *testing.T) {
 			release(r, r.Acquire("nightly", time.Minute))
 			r.Clock.Advance(27 * time.Hour)
 			f.after = scrapeNow(r)
+		})
+		inject("JobFails", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("nightly")).AwaitNewestLevel()
+			r.Clock.Advance(time.Hour)
+			finish := func(outcome *pb.Outcome) {
+				h := r.Acquire("nightly", time.Minute)
+				if _, err := r.Locks().Release(t.Context(), &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), Outcome: outcome}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			finish(&pb.Outcome{Succeeded: true})
+			r.Clock.Advance(27 * time.Hour)
+			finish(&pb.Outcome{})
+			f.before, f.repeats = scrapeNow(r), true
+			finish(&pb.Outcome{})
+			f.after = scrapeNow(r)
+		})
+		inject("ItemsUnowned", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("outbox/"))
+			r.Acquire("outbox/workers/1/5-0000000a", 24*time.Hour)
+			r.Clock.Advance(3 * time.Hour) // a worker is not a job that runs long
+			f.after = scrapeNow(r)
+		})
+		inject("CapReached", func(t *testing.T, f *fault) {
+			g := rig.StartWithPolicy(t, `caps: [{principals: ["token:ann"], max-leases: 1}]
+bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
+			for range 2 {
+				g.Leases().Grant(g.As(t, "token:ann"), &pb.GrantRequest{Ttl: rig.Span(time.Hour)})
+			}
+			g.Clock.Advance(11 * time.Second)
+			time.Sleep(time.Second)
+			f.after = scrape{g.DoHTTPAs(g.As(t, "token:ann"), "/metrics", "").Body, g.Clock.Now()}
+		})
+		inject("MemberUnreachable", func(t *testing.T, f *fault) {
+			var blocked atomic.Value // only new connections, as a stateful firewall does
+			all := rig.StartThree(t, func(c *server.Config) {
+				c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+					if blocked.Load() == address {
+						return nil, errors.New("blocked")
+					}
+					return memnet.DialContext(ctx, network, address)
+				}
+			})
+			leader := all.Leader()
+			blocked.Store(leader.Config.PeerAddress)
+			f.after = scrapeUntil(all[1], `distlock_peer_reachable\{.*\} 0`)
+			f.after.text += "distlock_leader{of=\"the other member\"} 1\n"
 		})
 		inject("JobRunsLong", func(t *testing.T, f *fault) {
 			r := startLeader(t, withGroups("nightly"))

@@ -246,3 +246,13 @@ func TestGroupOutcomesAndRefusals(t *testing.T) {
 		}
 	})
 }
+
+func TestGroupWorkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rig.Start(t, rig.WithMetrics, withGroups("outbox/"))
+		for _, name := range []string{"outbox/workers/1/5-0000000a", "outbox/workers/2/5-0000000a", "outbox/items/a", "outbox/items/b/items/c", "x/items/a"} {
+			r.Acquire(name, time.Hour)
+		}
+		checkGroupValues(r, map[string]float64{`workers{group="outbox/"}`: 2, `unowned_items{group="outbox/"}`: 3, `workers{group="other"}`: 0})
+	})
+}

@@ -27,7 +27,7 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// scrapeAllMetrics returns a scrape of a server that is set up to export every metric.
+// scrapeAllMetrics returns a scrape of a healthy server that is set up to export every metric that it can.
 func scrapeAllMetrics(t *testing.T) string {
 	t.Helper()
 	m, address, clock := makeCertificates(t, time.Now()), memnet.Address(), clockwork.NewFakeClockAt(time.Now())
@@ -58,7 +58,7 @@ func scrapeAllMetrics(t *testing.T) string {
 	for until := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		clock.Advance(server.PollInterval)
 		if text, _ := r.Scrape("/metrics"); strings.Contains(text, "\ndistlock_snapshot_timestamp_seconds ") {
-			return text + scrapeIncidentMetrics()
+			return text
 		}
 		if time.Now().After(until) {
 			t.Fatal("there is no snapshot")
@@ -169,7 +169,7 @@ func rules(t *testing.T) (list []rule) {
 // on a metric that does not exist would never fire.
 func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		all := parseSeries(t, scrapeAllMetrics(t))
+		all := parseSeries(t, scrapeAllMetrics(t)+scrapeIncidentMetrics())
 		for _, r := range rules(t) {
 			if what := findMissing(r.Expr, all); what != "" {
 				t.Errorf("%s uses %s, which is not exported", r.Alert, what)
@@ -248,7 +248,7 @@ func TestRunbookCoversEveryAlert(t *testing.T) {
 
 func TestMetricsFollowTheConventions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		text := scrapeAllMetrics(t)
+		text := scrapeAllMetrics(t) + scrapeIncidentMetrics()
 		problems, err := promlint.New(strings.NewReader(text)).Lint()
 		if err != nil {
 			t.Fatal(err)

@@ -211,6 +211,7 @@ def test_mistakes_are_rejected(group):
         pass
 
     good = {"group": "g", "items": ["a"], "work": print}
-    for mistake in {"group": ""}, {"group": "a\0"}, {"items": "abc"}, {"items": [1]}, {"work": coroutine}, {"ttl": 0}, {"refresh": 0}, {"settle": -1}:
+    groups = [{"group": name} for name in ("", "a\0", "a/items")]
+    for mistake in *groups, {"items": "abc"}, {"items": [1]}, {"work": coroutine}, {"ttl": 0}, {"refresh": 0}, {"settle": -1}:
         with pytest.raises(distlock.InvalidError):
             group.operator.divide(**{**good, **mistake})

@@ -204,7 +204,7 @@ groups:
   - name: distlock-groups
     rules:
       # The two-day windows bridge restarts of in-memory servers and restores. Keep them longer than the threshold.
-      # A group with no known release counts from its first scrape. The last clause drops groups that were removed.
+      # A group with no known release counts from its first scrape. The last two clauses drop groups that were removed, and workers.
       - alert: DistlockJobNotRun
         expr: |
           time() - (
@@ -213,6 +213,7 @@ groups:
             min by (job, group) (min_over_time(timestamp(distlock_group_last_release_timestamp_seconds{group!="other"})[2d:5m]))
           ) > 26 * 3600
           and on (job, group) present_over_time(distlock_group_last_release_timestamp_seconds[1h])
+          unless on (job, group) max_over_time(distlock_group_workers[2d]) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -238,11 +239,26 @@ groups:
           max by (job, group) (max_over_time(
             (distlock_group_oldest_hold_seconds{group!="other"} and on (job, instance) distlock_leader == 1)[3m:30s]
           )) > 2 * 3600
+          unless on (job, group) max_over_time(distlock_group_workers[1h]) > 0
         labels: {severity: ticket}
         annotations:
           summary: '{{ $labels.group }} in {{ $labels.job }} has been running for {{ $value | humanizeDuration }}'
           description: The job may be hung while its client keeps renewing the lease.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobrunslong
+
+      # Without any worker, nobody publishes the number of items. The second clause covers that for a day.
+      - alert: DistlockItemsUnowned
+        expr: |
+          max by (job, group) (distlock_group_unowned_items and on (job, instance) distlock_leader == 1) > 0
+          or
+          max by (job, group) (distlock_group_workers{group!="other"} and on (job, instance) distlock_leader == 1) == 0
+            and on (job, group) max_over_time(distlock_group_workers[1d]) > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} has {{ if eq $value 0.0 }}no workers{{ else }}{{ $value }} items without an owner{{ end }}'
+          description: Nobody works on these items.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockitemsunowned
 
       # The threshold means three losses. It is not 2, because increase() extrapolates.
       - alert: DistlockGroupLosesLocks

@@ -99,3 +99,22 @@ tests:
         eval_time: 26h30m
         exp_samples: []
       - {expr: *failing, eval_time: 28h, exp_samples: [{labels: '{group="failing"}', value: 1}]}
+
+  - name: workers leave items without an owner, and hold the others for a long time
+    interval: 5m
+    input_series:
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
+      - {series: 'distlock_group_workers{job="locks",instance="a",group="neglected"}', values: '3x20'}
+      - {series: 'distlock_group_unowned_items{job="locks",instance="a",group="neglected"}', values: '0x5 2x15'}
+      - {series: 'distlock_group_workers{job="locks",instance="a",group="dead"}', values: '3x5 0x15'}
+      - {series: 'distlock_group_workers{job="locks",instance="a",group="nightly"}', values: '0x20'}
+      - {series: 'distlock_group_workers{job="locks",instance="a",group="healthy"}', values: '3x20'}
+      - {series: 'distlock_group_unowned_items{job="locks",instance="a",group="healthy"}', values: '0x11 50 0x8'}
+      - {series: 'distlock_group_oldest_hold_seconds{job="locks",instance="a",group="healthy"}', values: '100000+300x20'}
+      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="healthy"}', values: '-100000x20'}
+    promql_expr_test:
+      - expr: 'group by (group, alertname) (ALERTS{alertstate="firing",group!=""})'
+        eval_time: 1h
+        exp_samples:
+          - {labels: '{alertname="DistlockItemsUnowned",group="neglected"}', value: 1}
+          - {labels: '{alertname="DistlockItemsUnowned",group="dead"}', value: 1}

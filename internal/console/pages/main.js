@@ -14,10 +14,11 @@ import { Pulse } from './pulse.js';
 import { signInPage, tokenNote } from './signin.js';
 import { focusRow } from './table.js';
 import { mark } from './views.js';
+import { workers } from './workers.js';
 
 const minPaintInterval = 100; // ms; slow paints lengthen the interval to leave time for other work
-const views = { overview, locks, lock, leases, lease, elections, cluster };
-const menu = [['overview', 'Overview'], ['locks', 'Locks'], ['leases', 'Leases'], ['elections', 'Elections'], ['cluster', 'Cluster']];
+const views = { overview, locks, lock, leases, lease, elections, workers, cluster };
+const menu = [['overview', 'Overview'], ['locks', 'Locks'], ['leases', 'Leases'], ['elections', 'Elections'], ['workers', 'Workers'], ['cluster', 'Cluster']];
 const parentView = { lock: 'locks', lease: 'leases' };
 
 let rights = { principal: 'anonymous', allowed: [] };

@@ -31,8 +31,8 @@ def checked_settings(group: str, ttl: float, owner: str, settle: float, refresh:
     def log(item: str, error: BaseException) -> None:
         logging.getLogger("distlock").warning("item %r of group %r failed", item, group, exc_info=error)
 
-    if not validate.string("group", group):
-        raise validate.invalid("group", "must not be empty")
+    if not validate.string("group", group) or "/items/" in group + "/":
+        raise validate.invalid("group", f'must be a name without "/items/"; got {group!r}')
     ttl, refresh = validate.seconds("ttl", ttl, positive=True), validate.seconds("refresh", refresh, positive=True)
     return Settings(group, ttl, validate.string("owner", owner), validate.seconds("settle", settle), refresh, on_error or log, new_hold, start)
 

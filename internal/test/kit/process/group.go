@@ -212,7 +212,7 @@ func (g *Group) AwaitSameLocks() {
 					return false
 				}
 				for _, k := range r.GetLocks() {
-					k.DelayRemaining = nil
+					k.DelayRemaining, k.Refusals = nil, nil
 					text, _ := proto.MarshalOptions{Deterministic: true}.Marshal(k)
 					list += string(text)
 				}

@@ -60,3 +60,17 @@ func TestLongTextOnPhone(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkers(t *testing.T) {
+	const markup = "<img src=x onerror=alert(1)>"
+	n := serve(t, "--in-memory").ready()
+	p := openPage(t, n, "#/workers")
+	p.waitForText("No workers")
+	n.hold(markup+"/workers/1/3-0000000a", "worker")
+	token := n.hold(markup+"/items/a", "operator")
+	p.waitForText(markup + ": 1 worker, 3 items, 2 without an owner")
+	p.waitForText("operator (not a member)")
+	n.call("locks/release", object{"name": markup + "/items/a", "token": token}, "")
+	n.hold(markup+"/workers/3/4-0000000b", "newer")
+	p.waitForText("2 workers, 4 items, 4 without an owner (or more, because the workers' lists differ)")
+}

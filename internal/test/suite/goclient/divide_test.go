@@ -386,7 +386,8 @@ func TestDivideRejectsMistakes(t *testing.T) {
 			group string
 			opt   client.DivideOption
 		}{
-			"no group": {"", client.Owner("o")}, "bad group": {"a\x00", client.Owner("o")}, "TTL": {"g", client.TTL(0)}, "NoRenew": {"g", client.NoRenew()},
+			"no group": {"", client.Owner("o")}, "bad group": {"a\x00", client.Owner("o")}, "ambiguous group": {"a/items", client.Owner("o")},
+			"TTL": {"g", client.TTL(0)}, "NoRenew": {"g", client.NoRenew()},
 			"MaxDoubt": {"g", client.MaxDoubt(-1)}, "Settle": {"g", client.Settle(-1)}, "RefreshItems": {"g", client.RefreshItems(0)},
 		} {
 			if err := s.operator.Divide(s.Context(), c.group, client.FixedItems("a"), untilCanceled, c.opt); !errors.Is(err, client.ErrInvalid) {

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/division"
+)
+
+// groupView is the JSON form of a group that divides items.
+type groupView struct {
+	Name        string        `json:"name"`
+	Items       int           `json:"items"`
+	Unowned     int           `json:"unowned"`
+	ListsDiffer bool          `json:"listsDiffer"`
+	Workers     []*workerView `json:"workers"`
+
+	members int
+}
+
+// workerView is a lease that is a member of a group, or that holds or waits for its items.
+type workerView struct {
+	LeaseID uint64 `json:"leaseId"`
+	Owner   string `json:"owner"`
+	Member  bool   `json:"member"`
+	Listed  int    `json:"listed"`
+	Holds   int    `json:"holds"`
+	Waiting int    `json:"waiting"`
+}
+
+func workersCommand() *cobra.Command {
+	r := &remote{}
+	return r.addRead(&cobra.Command{
+		Use: "workers [GROUP]", Short: "Show how groups of workers have divided their items", Args: cmdline.AtMostOneArg("GROUP"),
+		Long: `Show a line per worker, and the number of items without an owner, for the
+groups that programs have formed with Divide. A lease that is not a member
+belongs to a worker that is leaving, or has borrowed an item.`,
+		Example: `  distlock workers outbox
+  distlock lock ls outbox/items/        shows who has each item`,
+		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			prefix := ""
+			if len(args) > 0 {
+				prefix = division.Group(args[0]).Prefix()
+			}
+			var opts []client.ListOption
+			if r.stale() {
+				opts = append(opts, client.Stale())
+			}
+			locks, _, err := c.ListAll(cmd.Context(), prefix, opts...)
+			if err != nil {
+				return err
+			}
+			groups := groupViews(locks)
+			if len(args) > 0 {
+				groups = slices.DeleteFunc(groups, func(g groupView) bool { return g.Name != args[0] })
+				if len(groups) == 0 {
+					return fmt.Errorf("group %q has no workers; start one, or run 'distlock workers' to list the groups", args[0])
+				}
+			}
+			return r.Print(cmd.OutOrStdout(), map[string]any{"groups": groups}, func(w io.Writer) { showGroups(w, groups) })
+		}),
+	}, output.BasicFormats)
+}
+
+// groupViews returns the groups that have a member, sorted by name.
+func groupViews(locks []client.LockInfo) []groupView {
+	censuses := division.Count(func(yield func(string) bool) {
+		for _, k := range locks {
+			if k.HolderCount > 0 && !yield(k.Name) {
+				return
+			}
+		}
+	})
+	workers := make(map[division.Group]map[uint64]*workerView)
+	worker := func(g division.Group, lease uint64, owner string) *workerView {
+		if workers[g] == nil {
+			workers[g] = make(map[uint64]*workerView)
+		}
+		if workers[g][lease] == nil {
+			workers[g][lease] = &workerView{LeaseID: lease, Owner: owner}
+		}
+		return workers[g][lease]
+	}
+	for _, k := range locks {
+		if m, ok := division.ParseMember(k.Name); ok && len(k.Holders) > 0 {
+			w := worker(m.Group, k.Holders[0].LeaseID, k.Holders[0].Owner)
+			w.Member, w.Listed = true, m.Listed
+		} else if g, ok := division.GroupOf(k.Name); ok {
+			for _, h := range k.Holders {
+				worker(g, h.LeaseID, h.Owner).Holds++
+			}
+			for _, waiter := range k.Waiters {
+				worker(g, waiter.LeaseID, waiter.Owner).Waiting++
+			}
+		}
+	}
+	groups := []groupView{}
+	for _, g := range slices.Sorted(maps.Keys(censuses)) {
+		c := censuses[g]
+		byLease := slices.SortedFunc(maps.Values(workers[g]), func(a, b *workerView) int { return cmp.Compare(a.LeaseID, b.LeaseID) })
+		groups = append(groups, groupView{string(g), c.Listed, c.Unowned(), c.ListsDiffer, byLease, len(c.Members)})
+	}
+	return groups
+}
+
+func showGroups(w io.Writer, groups []groupView) {
+	if len(groups) == 0 {
+		fmt.Fprintln(w, "no group has workers")
+	}
+	for i, g := range groups {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		fmt.Fprintf(w, "%s: %s, %s, %d without an owner",
+			output.Printable(g.Name), output.Pluralize(g.members, "worker"), output.Pluralize(g.Items, "item"), g.Unowned)
+		if g.ListsDiffer {
+			fmt.Fprint(w, " (or more, because the workers' lists differ)")
+		}
+		fmt.Fprintln(w)
+		var rows [][]string
+		for _, worker := range g.Workers {
+			listed := "not a member"
+			if worker.Member {
+				listed = strconv.Itoa(worker.Listed)
+			}
+			rows = append(rows, []string{
+				strconv.FormatUint(worker.LeaseID, 10), output.OrDash(worker.Owner), strconv.Itoa(worker.Holds), strconv.Itoa(worker.Waiting), listed,
+			})
+		}
+		output.WriteTable(w, []output.Column{{Name: "LEASE"}, {Name: "OWNER", MinWidth: 8}, {Name: "HOLDS"}, {Name: "WAITS FOR"}, {Name: "LISTS"}}, rows)
+	}
+}
