@@ -1,4 +1,4 @@
--- The distlock fence for PostgreSQL 14 or later, version 2. This file is one statement, and is safe to run again.
+-- The distlock fence for PostgreSQL 14 or later, version 3. This file is one statement, and is safe to run again.
 --
 --   SELECT distlock_protect('payments', 'billing');       -- once: the table, and its lock
 --   BEGIN; SELECT distlock_admit('billing', 7, 7); ...    -- in each transaction: lock, token, floor
@@ -13,7 +13,7 @@ BEGIN
 PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 PERFORM pg_advisory_xact_lock(hashtextextended('distlock install', 0));
 IF to_regprocedure('{schema}.distlock_version()') IS NOT NULL THEN
-  IF {schema}.distlock_version() > 2 THEN
+  IF {schema}.distlock_version() > 3 THEN
     PERFORM set_config('search_path', caller_path, true);
     RETURN;
   END IF;
@@ -32,7 +32,7 @@ IF EXISTS (SELECT FROM pg_proc WHERE pronamespace = '{schema}'::regnamespace AND
   RAISE 'the distlock functions in schema {schema} use another table of floors' USING HINT = 'Name that table, or choose another schema.';
 END IF;
 
-CREATE OR REPLACE FUNCTION {schema}.distlock_version() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 2';
+CREATE OR REPLACE FUNCTION {schema}.distlock_version() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 3';
 
 -- Internal. Returns the key of a resource's advisory lock. The names in a RETURN body are resolved when it is created.
 CREATE OR REPLACE FUNCTION {schema}.distlock_key(resource bytea) RETURNS bigint LANGUAGE sql STABLE
@@ -46,6 +46,10 @@ CREATE OR REPLACE FUNCTION {schema}.distlock_mark(key bigint) RETURNS text LANGU
 -- Internal. Lets the transaction write to the tables that a resource's lock protects.
 CREATE OR REPLACE FUNCTION {schema}.distlock_add_mark(key bigint) RETURNS text LANGUAGE sql VOLATILE
   RETURN set_config('distlock.admitted', concat(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)), true);
+
+-- Internal. Reports whether this transaction has called distlock_add_mark with a key.
+CREATE OR REPLACE FUNCTION {schema}.distlock_has_mark(key bigint) RETURNS boolean LANGUAGE sql VOLATILE
+  RETURN (strpos(current_setting('distlock.admitted', true), {schema}.distlock_mark(key)) > 0) IS TRUE;
 
 -- Internal. Records a guard's admission number for its confirm statement.
 CREATE OR REPLACE FUNCTION {schema}.distlock_add_admission(admission text) RETURNS text LANGUAGE sql VOLATILE
@@ -405,24 +409,38 @@ BEGIN
   RETURN changes IS NOT DISTINCT FROM current_setting(baseline, true);
 END $$;
 
+-- Internal. Returns the key under which distlock_is_exempt marks the transaction.
+CREATE OR REPLACE FUNCTION {schema}.distlock_exemption(target regclass, operation text) RETURNS bigint LANGUAGE sql STABLE
+  RETURN hashtextextended(concat(operation, ' ', current_user), target::oid::bigint);
+
+-- Internal. Reports whether a write needs no pass, because the table's owner is bypassing the fence or restoring a dump.
+-- If so, it marks the transaction, which saves row triggers from reading the catalog for every row.
+CREATE OR REPLACE FUNCTION {schema}.distlock_is_exempt(target regclass, operation text) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  is_bypassing boolean := {schema}.distlock_has_mark(0) OR set_config('distlock.bypass', NULL, true) = 'on';
+  is_restoring boolean;
+BEGIN
+  -- A parallel pg_restore may create a parent's triggers before it has loaded a partition, but not the partition's own.
+  -- Every dump makes these two settings.
+  IF operation = 'INSERT' AND current_setting('check_function_bodies') = 'off' AND current_setting('row_security') = 'off' THEN
+    is_restoring := EXISTS (SELECT FROM {schema}.distlock_family(target) AS part JOIN pg_class AS c ON c.oid = part WHERE c.relispartition
+      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = part AND tgname IN ('distlock_statement', 'distlock_keyed_statement')));
+  END IF;
+  IF (is_bypassing OR is_restoring) AND (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = target) THEN
+    PERFORM {schema}.distlock_add_mark({schema}.distlock_exemption(target, operation));
+    RETURN true;
+  END IF;
+  RETURN false;
+END $$;
+
 -- Internal. Fails unless a write that was not admitted may continue. The arguments are those of a trigger.
 CREATE OR REPLACE FUNCTION {schema}.distlock_check_write(name text, target regclass, operation text, level text, timing text)
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  is_bypassing boolean;
-  is_restoring boolean;
 BEGIN
   IF {schema}.distlock_admit_connection(name) THEN
     RETURN;
   END IF;
-  is_bypassing := strpos(current_setting('distlock.admitted', true), {schema}.distlock_mark(0)) > 0 OR set_config('distlock.bypass', NULL, true) = 'on';
-  -- A parallel pg_restore may create a parent's triggers before it has loaded a partition, but not the partition's own.
-  -- Every dump makes these two settings.
-  IF operation = 'INSERT' AND current_setting('check_function_bodies') = 'off' AND current_setting('row_security') = 'off' THEN
-    is_restoring := EXISTS (SELECT FROM {schema}.distlock_family(target) AS part JOIN pg_class AS c ON c.oid = part
-      WHERE c.relispartition AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = part AND tgname = 'distlock_statement'));
-  END IF;
-  IF (is_bypassing OR is_restoring) AND (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = target) THEN
+  IF {schema}.distlock_is_exempt(target, operation) THEN
     RETURN;
   END IF;
   IF level = 'STATEMENT' AND operation IN ('UPDATE', 'DELETE') AND {schema}.distlock_is_unchanged(target, timing) THEN
@@ -435,12 +453,130 @@ END $$;
 -- Internal. The trigger of a protected table. Its argument is the lock's name. Like distlock_guard, it qualifies every name.
 CREATE OR REPLACE FUNCTION {schema}.distlock_require() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-  IF (pg_catalog.strpos(pg_catalog.current_setting('distlock.admitted', true),
-    {schema}.distlock_mark({schema}.distlock_key(pg_catalog.convert_to(TG_ARGV[0], 'UTF8')))) OPERATOR(pg_catalog.>) 0) IS NOT TRUE THEN
+  IF {schema}.distlock_has_mark({schema}.distlock_key(pg_catalog.convert_to(TG_ARGV[0], 'UTF8'))) THEN
+    RETURN coalesce(NEW, OLD);
+  END IF;
+  IF NOT {schema}.distlock_has_mark({schema}.distlock_exemption(TG_RELID::pg_catalog.regclass, TG_OP)) THEN
     PERFORM {schema}.distlock_check_write(TG_ARGV[0], TG_RELID::pg_catalog.regclass, TG_OP, TG_LEVEL, TG_WHEN);
   END IF;
   RETURN coalesce(NEW, OLD);
 END $$;
+
+-- Internal. Returns why a column cannot name the locks of a table's rows, or NULL if it can.
+-- Equal keys must have the same text in every session, because otherwise one key would have several locks.
+CREATE OR REPLACE FUNCTION {schema}.distlock_key_problem(target regclass, key_column name) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  key record;
+  base_type regtype;
+BEGIN
+  SELECT atttypid, attnotnull, attcollation, attgenerated INTO key FROM pg_attribute WHERE attrelid = target AND attname = key_column AND attnum > 0;
+  IF NOT FOUND THEN
+    RETURN format('column %I does not exist', key_column);
+  ELSIF NOT key.attnotnull THEN
+    RETURN format('column %I allows NULL', key_column);
+  ELSIF key.attgenerated = 'v' THEN -- triggers cannot read it
+    RETURN format('column %I is virtual', key_column);
+  END IF;
+  base_type := key.atttypid;
+  WHILE base_type <> ALL ('{smallint,integer,bigint,text,varchar,uuid}'::regtype[]) LOOP
+    SELECT typbasetype INTO base_type FROM pg_type WHERE oid = base_type AND typtype = 'd';
+    IF NOT FOUND THEN
+      RETURN format('column %I has the type %s', key_column, key.atttypid::regtype);
+    END IF;
+  END LOOP;
+  IF EXISTS (SELECT FROM pg_collation WHERE oid = key.attcollation AND NOT collisdeterministic) THEN
+    RETURN format('column %I has a nondeterministic collation', key_column);
+  END IF;
+  RETURN NULL;
+END $$;
+
+-- Internal. Reports whether a table has children that are not partitions. Those do not inherit its row triggers.
+CREATE OR REPLACE FUNCTION {schema}.distlock_has_children(target regclass) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN EXISTS (SELECT FROM pg_class WHERE oid = target AND relkind = 'r' AND relhassubclass AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = target));
+END $$;
+
+-- Internal. Fails a write that no pass can allow, unless it is exempt.
+CREATE OR REPLACE FUNCTION {schema}.distlock_refuse(target regclass, operation text, prefix text, problem text, remedy text)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF NOT {schema}.distlock_is_exempt(target, operation) THEN
+    RAISE 'cannot check the passes for % (lock prefix %), because %: %', target, to_json(prefix), problem, remedy
+      USING ERRCODE = 'DL003', HINT = 'In a migration or test, the owner can call {schema}.distlock_bypass.';
+  END IF;
+END $$;
+
+-- Internal. The statement trigger of a table with a lock per row. Its arguments are the locks' prefix and the key column.
+CREATE OR REPLACE FUNCTION {schema}.distlock_keyed_statement() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  prefix text := TG_ARGV[0];
+  problem text := {schema}.distlock_key_problem(TG_RELID, TG_ARGV[1]);
+  connection_lock text := substring(set_config('distlock.pass', NULL, true) FROM '^[0-9]+:[0-9]+:(.*)$');
+BEGIN
+  IF TG_OP = 'TRUNCATE' THEN
+    PERFORM {schema}.distlock_refuse(TG_RELID, TG_OP, prefix, 'TRUNCATE does not read the rows', 'use DELETE');
+  ELSIF problem IS NOT NULL THEN
+    PERFORM {schema}.distlock_refuse(TG_RELID, TG_OP, prefix, problem, 'undo that change, or call distlock_protect_rows with another column');
+  ELSIF {schema}.distlock_has_children(TG_RELID) THEN
+    PERFORM {schema}.distlock_refuse(TG_RELID, TG_OP, prefix, 'another table inherits from it', 'use partitions instead');
+  END IF;
+  -- The row trigger would admit this pass too late to end a frozen holder that has locked the row.
+  IF starts_with(connection_lock, prefix) AND NOT {schema}.distlock_has_mark({schema}.distlock_key(convert_to(connection_lock, 'UTF8'))) THEN
+    PERFORM {schema}.distlock_admit_connection(connection_lock);
+  END IF;
+  RETURN NULL;
+END $$;
+
+-- Internal. The row trigger of a table with a lock per row, with the same arguments. It finds the column by name. A WHEN
+-- condition would be faster, but would block ALTER COLUMN TYPE, and DROP COLUMN CASCADE would drop the trigger.
+CREATE OR REPLACE FUNCTION {schema}.distlock_keyed_row() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  prefix text := TG_ARGV[0];
+  old_key text;
+  new_key text;
+  keys text[];
+  key text;
+BEGIN
+  IF {schema}.distlock_has_mark({schema}.distlock_exemption(TG_RELID, TG_OP)) THEN
+    RETURN NEW;
+  END IF;
+  BEGIN
+    EXECUTE format('SELECT ($1).%1$I::text, ($2).%1$I::text', TG_ARGV[1]) INTO old_key, new_key USING OLD, NEW;
+  EXCEPTION WHEN undefined_column THEN -- reported below, since a new partition has no statement trigger
+    NULL;
+  END;
+  keys := CASE
+    WHEN TG_WHEN = 'BEFORE' THEN array_remove(ARRAY[new_key], NULL) -- a generated key is not computed yet
+    WHEN TG_OP = 'INSERT' THEN ARRAY[new_key]
+    WHEN TG_OP = 'DELETE' OR old_key = new_key THEN ARRAY[old_key]
+    ELSE ARRAY[old_key, new_key] END;
+  FOREACH key IN ARRAY keys LOOP
+    IF key IS NULL THEN
+      PERFORM {schema}.distlock_refuse(TG_RELID, TG_OP, prefix, format('the row has no value in column %I', TG_ARGV[1]),
+        'call distlock_protect_rows with a column that is NOT NULL');
+    ELSIF NOT {schema}.distlock_has_mark({schema}.distlock_key(convert_to(prefix || key, 'UTF8'))) THEN
+      PERFORM {schema}.distlock_check_write(prefix || key, TG_RELID, TG_OP, TG_LEVEL, TG_WHEN);
+    END IF;
+  END LOOP;
+  RETURN NEW;
+END $$;
+
+-- Internal. Fails unless a table can be protected.
+CREATE OR REPLACE FUNCTION {schema}.distlock_check_target(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF target = '{table}'::regclass OR (SELECT relkind FROM pg_class WHERE oid = target) NOT IN ('r', 'p') THEN
+    RAISE '% cannot be protected', target USING ERRCODE = 'wrong_object_type', HINT = 'Name a table that holds your data.';
+  ELSIF EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target) THEN
+    RAISE '% can be written through its parent', target USING ERRCODE = 'wrong_object_type', HINT = 'Protect the parent table.';
+  END IF;
+END $$;
+
+-- Internal. Returns the table of floors that a trigger uses, if it belongs to an installation in another schema.
+CREATE OR REPLACE FUNCTION {schema}.distlock_other_floors(target regclass, trigger_name name) RETURNS regtype LANGUAGE sql STABLE AS $$
+  SELECT guard.proargtypes[0]::regtype
+  FROM pg_trigger AS t JOIN pg_proc AS f ON f.oid = t.tgfoid JOIN pg_proc AS guard USING (pronamespace)
+  WHERE t.tgrelid = target AND t.tgname = trigger_name AND guard.proname = 'distlock_guard' AND guard.proargtypes[0] <> '{table}'::regtype
+$$;
 
 -- Makes a table and its partitions refuse every write without a pass for the named lock. Call it again after adding a
 -- partition, or set each_row, which covers new partitions except for TRUNCATE, and makes bulk writes much slower.
@@ -452,14 +588,9 @@ DECLARE
 BEGIN
   IF target IS NULL OR coalesce(name, '') = '' THEN
     RAISE 'distlock_protect needs a table and the name of a lock' USING ERRCODE = 'invalid_parameter_value';
-  ELSIF target = '{table}'::regclass OR (SELECT relkind FROM pg_class WHERE oid = target) NOT IN ('r', 'p') THEN
-    RAISE '% cannot be protected', target USING ERRCODE = 'wrong_object_type', HINT = 'Name a table that holds your data.';
-  ELSIF EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target) THEN
-    RAISE '% can be written through its parent', target USING ERRCODE = 'wrong_object_type', HINT = 'Protect the parent table.';
   END IF;
-  SELECT guard.proargtypes[0] INTO other_floors
-    FROM pg_trigger AS t JOIN pg_proc AS f ON f.oid = t.tgfoid JOIN pg_proc AS guard USING (pronamespace)
-    WHERE t.tgrelid = target AND t.tgname = 'distlock_statement' AND guard.proname = 'distlock_guard' AND guard.proargtypes[0] <> '{table}'::regtype;
+  PERFORM {schema}.distlock_check_target(target);
+  other_floors := {schema}.distlock_other_floors(target, 'distlock_statement');
   FOR part IN SELECT {schema}.distlock_family(target) LOOP
     EXECUTE format('CREATE OR REPLACE TRIGGER distlock_statement BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s
       FOR EACH STATEMENT EXECUTE FUNCTION {schema}.distlock_require(%L)', part, name);
@@ -477,19 +608,74 @@ BEGIN
   RETURN target;
 END $$;
 
--- Undoes distlock_protect.
+-- Gives each row of a table its own lock, whose name is the prefix followed by the row's key. A write needs the passes for
+-- the old and the new row. New partitions are covered too, except against TRUNCATE until you call it again.
+CREATE OR REPLACE FUNCTION {schema}.distlock_protect_rows(target regclass, prefix text, key_column text, exempt_insert boolean DEFAULT false)
+RETURNS regclass LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  writes text := CASE WHEN exempt_insert THEN 'UPDATE OR DELETE' ELSE 'INSERT OR UPDATE OR DELETE' END;
+  arguments text := format('%L, %L', prefix, key_column);
+  problem text := {schema}.distlock_key_problem(target, key_column::name);
+  other_floors regtype := {schema}.distlock_other_floors(target, 'distlock_keyed_row');
+  part regclass;
+BEGIN
+  IF target IS NULL OR prefix IS NULL OR key_column IS NULL THEN
+    RAISE 'distlock_protect_rows needs a table, a prefix for lock names and a column' USING ERRCODE = 'invalid_parameter_value';
+  END IF;
+  PERFORM {schema}.distlock_check_target(target);
+  IF {schema}.distlock_has_children(target) THEN
+    RAISE 'cannot protect the rows of %, because another table inherits from it: use partitions instead', target USING ERRCODE = 'wrong_object_type';
+  ELSIF problem IS NOT NULL THEN
+    RAISE 'cannot protect the rows of %, because %: name a NOT NULL column of an integer, text or uuid type', target, problem
+      USING ERRCODE = 'invalid_parameter_value';
+  END IF;
+  -- Only an AFTER trigger sees the key that other triggers have set.
+  EXECUTE format('CREATE OR REPLACE TRIGGER distlock_keyed_row AFTER %s ON %s
+    FOR EACH ROW EXECUTE FUNCTION {schema}.distlock_keyed_row(%s)', writes, target, arguments);
+  -- For AFTER triggers, an UPDATE that moves a row to another partition is a DELETE and an INSERT, which would be exempt.
+  IF exempt_insert AND (SELECT relkind FROM pg_class WHERE oid = target) = 'p' THEN
+    EXECUTE format('CREATE OR REPLACE TRIGGER distlock_keyed_move BEFORE UPDATE ON %s
+      FOR EACH ROW EXECUTE FUNCTION {schema}.distlock_keyed_row(%s)', target, arguments);
+  ELSIF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = target AND tgname = 'distlock_keyed_move') THEN
+    EXECUTE format('DROP TRIGGER distlock_keyed_move ON %s', target);
+  END IF;
+  FOR part IN SELECT {schema}.distlock_family(target) LOOP
+    EXECUTE format('CREATE OR REPLACE TRIGGER distlock_keyed_statement BEFORE %s OR TRUNCATE ON %s
+      FOR EACH STATEMENT EXECUTE FUNCTION {schema}.distlock_keyed_statement(%s)', writes, part, arguments);
+  END LOOP;
+  IF other_floors IS NOT NULL THEN
+    EXECUTE format('INSERT INTO {table} AS f (id, resource, floor) SELECT id, resource, floor FROM %s WHERE substr(resource, 1, length($1)) = $1
+      ON CONFLICT (id) DO UPDATE SET floor = greatest(f.floor, excluded.floor)', other_floors) USING convert_to(prefix, 'UTF8');
+  END IF;
+  RETURN target;
+END $$;
+
+-- Undoes distlock_protect and distlock_protect_rows.
 CREATE OR REPLACE FUNCTION {schema}.distlock_unprotect(target regclass)
 RETURNS regclass LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
   part regclass;
+  trigger_name text;
 BEGIN
-  EXECUTE format('DROP TRIGGER IF EXISTS distlock_row ON %s', target);
-  FOR part IN SELECT {schema}.distlock_family(target) LOOP
-    EXECUTE format('DROP TRIGGER IF EXISTS distlock_statement ON %s', part);
-    EXECUTE format('DROP TRIGGER IF EXISTS distlock_statement_end ON %s', part);
+  FOR part IN SELECT {schema}.distlock_family(target) LOOP -- parents come first, and take their partitions' row triggers along
+    FOREACH trigger_name IN ARRAY ARRAY['row', 'statement', 'statement_end', 'keyed_row', 'keyed_move', 'keyed_statement'] LOOP
+      EXECUTE format('DROP TRIGGER IF EXISTS %I ON %s', 'distlock_' || trigger_name, part);
+    END LOOP;
   END LOOP;
   RETURN target;
 END $$;
+
+-- Lists the tables and partitions that this installation protects. If a row has a key column, its lock is a prefix.
+CREATE OR REPLACE FUNCTION {schema}.distlock_protected() RETURNS TABLE (target regclass, lock text, key_column text, exempt_insert boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT tgrelid::regclass, convert_from(substr(tgargs, 1, first_end - 1), getdatabaseencoding()),
+    CASE WHEN tgnargs = 2 THEN convert_from(substr(tgargs, first_end + 1, length(tgargs) - first_end - 1), getdatabaseencoding()) END,
+    tgtype & 4 = 0 -- the bit for INSERT
+  FROM pg_trigger, position(decode('00', 'hex') IN tgargs) AS first_end -- each argument ends with a zero byte
+  WHERE tgname IN ('distlock_statement', 'distlock_keyed_row')
+    AND tgfoid IN ('{schema}.distlock_require'::regproc, '{schema}.distlock_keyed_row'::regproc)
+  ORDER BY tgrelid::regclass::text, tgnargs
+$$;
 
 PERFORM set_config('search_path', caller_path, true);
 END $distlock$;

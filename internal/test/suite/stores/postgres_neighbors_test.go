@@ -296,22 +296,27 @@ func TestRestoreLoadsPartitionsAfterTriggers(t *testing.T) {
 	for _, flags := range []string{"", "--load-via-partition-root", "--inserts"} {
 		f := newOwned(t, postgresServer.get(t).DSN)
 		f.must(f.connect(""), `CREATE TABLE $s.p (id int) PARTITION BY LIST (id); CREATE TABLE $s.p1 PARTITION OF $s.p FOR VALUES IN (1);
-SELECT $s.distlock_protect('$s.p', 'job', each_row => true); CREATE TABLE $s.p2 PARTITION OF $s.p FOR VALUES IN (2);`+
-			admit7+"; INSERT INTO $s.p VALUES (1), (2); "+insert)
+SELECT $s.distlock_protect('$s.p', 'job', each_row => true); CREATE TABLE $s.p2 PARTITION OF $s.p FOR VALUES IN (2);
+CREATE TABLE $s.r (id int NOT NULL) PARTITION BY LIST (id); CREATE TABLE $s.r1 PARTITION OF $s.r FOR VALUES IN (1);
+SELECT $s.distlock_protect_rows('$s.r', 't/', 'id'); CREATE TABLE $s.r2 PARTITION OF $s.r FOR VALUES IN (2);`+
+			admitBoth+admit7+"; INSERT INTO $s.p VALUES (1), (2); INSERT INTO $s.r TABLE $s.p; "+insert)
 		f.must(f.connect(""), "CREATE DATABASE $s_copy")
 		restored := &fenced{T: t, schema: f.schema, dsn: f.addressOf(f.dsn, f.schema, f.schema+"_copy")}
 		script := exec.CommandContext(t.Context(), "sh", "-ec", `pg_dump -Fc `+flags+` "$FROM" >dump
 pg_restore -l dump >all
-grep -v 'TABLE DATA .* p[12] \|TRIGGER .* p1 ' all >first; grep 'TABLE DATA .* p[12] ' all >second; grep 'TRIGGER .* p1 ' all >third
+grep -v 'TABLE DATA .* [pr][12] \|TRIGGER .* [pr]1 ' all >first; grep 'TABLE DATA .* [pr][12] ' all >second; grep 'TRIGGER .* [pr]1 ' all >third
 for list in first second third; do pg_restore --exit-on-error -L $list -d "$TO" dump; done
-! pg_restore --data-only -t t -d "$TO" dump`)
+for table in t r1; do if pg_restore --data-only -t $table -d "$TO" dump; then exit 1; fi; done
+PGOPTIONS='-c distlock.bypass=on' pg_restore --data-only -t r1 -d "$TO" dump`)
 		script.Dir, script.Env = t.TempDir(), append(os.Environ(), "FROM="+f.dsn, "TO="+restored.dsn)
 		if out, err := script.CombinedOutput(); err != nil {
 			t.Fatalf("restore with flags %q: %v\n%s", flags, err, out)
 		}
 		conn := restored.connect("")
 		f.expect(conn, "SELECT 1 / (count(*) = 2)::int FROM $s.p", "ok")
+		f.expect(conn, "SELECT 1 / (count(*) = 3)::int FROM $s.r", "ok")
 		f.expect(conn, "INSERT INTO $s.p2 VALUES (2)", "DL003")
+		f.expect(conn, "INSERT INTO $s.r2 VALUES (2)", "DL003")
 		f.expect(conn, "SELECT $s.distlock_admit('job', 6, 6)", "DL001")
 	}
 }
@@ -384,4 +389,7 @@ func testUpgrade(t *testing.T, dsn string) {
 	f.expect(conn, "SELECT $s.distlock_admit('job', 6, 6)", "DL001")
 	f.expect(conn, "DELETE FROM $s.t", "DL003")
 	f.expect(conn, "DELETE FROM $s.t WHERE false", "ok")
+	f.must(conn, "ALTER TABLE $s.t ALTER id SET NOT NULL; SELECT $s.distlock_protect_rows('$s.t', 't/', 'id')")
+	f.expect(conn, admit7+"; "+insert, "DL003")
+	f.expect(conn, admit7+"; SELECT $s.distlock_admit('t/0', 1, 1); "+insert, "ok")
 }

@@ -424,8 +424,8 @@ func TestInstallationKeepsWhatItFinds(t *testing.T) {
 	f.must(conn, admit7)
 	f.expect(conn, "BEGIN; SET LOCAL search_path = $s;"+functions("distlock_fence")+"SELECT distlock_admit('job', 6, 6)", "DL001")
 	f.expect(conn, functions("other_floors"), "P0001")
-	f.must(conn, "CREATE OR REPLACE FUNCTION $s.distlock_version() RETURNS int LANGUAGE sql AS 'SELECT 3'")
-	f.expect(conn, functions("distlock_fence")+"SELECT 1 / ($s.distlock_version() = 3)::int", "ok")
+	f.must(conn, "CREATE OR REPLACE FUNCTION $s.distlock_version() RETURNS int LANGUAGE sql AS 'SELECT 99'")
+	f.expect(conn, functions("distlock_fence")+"SELECT 1 / ($s.distlock_version() = 99)::int", "ok")
 }
 
 func TestGuardFollowsTheFunctions(t *testing.T) {
