@@ -22,6 +22,9 @@ import (
 // Quote names as for New. An unqualified table name is resolved as in any other statement on the
 // connection. Table should be a real table. In PostgreSQL, a view whose triggers write is guarded
 // only if those triggers behave correctly when writers wait for each other.
+//
+// A Column does not use the PostgreSQL functions (see Guard.Functions). It cannot write to protected
+// tables, and a holder that freezes in its transaction blocks its successor.
 type Column struct {
 	Dialect Dialect
 	Table   string

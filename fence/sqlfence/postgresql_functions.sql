@@ -580,6 +580,7 @@ $$;
 
 -- Makes a table and its partitions refuse every write without a pass for the named lock. Call it again after adding a
 -- partition, or set each_row, which covers new partitions except for TRUNCATE, and makes bulk writes much slower.
+-- A table that another schema's installation protects moves here along with its lock's floor, and all writers must follow.
 CREATE OR REPLACE FUNCTION {schema}.distlock_protect(target regclass, name text, each_row boolean DEFAULT false)
 RETURNS regclass LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -610,6 +611,7 @@ END $$;
 
 -- Gives each row of a table its own lock, whose name is the prefix followed by the row's key. A write needs the passes for
 -- the old and the new row. New partitions are covered too, except against TRUNCATE until you call it again.
+-- Like distlock_protect, it moves a table and its floors here from another schema's installation.
 CREATE OR REPLACE FUNCTION {schema}.distlock_protect_rows(target regclass, prefix text, key_column text, exempt_insert boolean DEFAULT false)
 RETURNS regclass LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -665,7 +667,7 @@ BEGIN
   RETURN target;
 END $$;
 
--- Lists the tables and partitions that this installation protects. If a row has a key column, its lock is a prefix.
+-- Lists the tables and partitions that this installation protects. Where key_column is set, lock is the prefix.
 CREATE OR REPLACE FUNCTION {schema}.distlock_protected() RETURNS TABLE (target regclass, lock text, key_column text, exempt_insert boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT tgrelid::regclass, convert_from(substr(tgargs, 1, first_end - 1), getdatabaseencoding()),

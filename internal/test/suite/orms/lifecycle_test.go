@@ -16,6 +16,8 @@ var laterStages = map[string][]string{
 	"drizzle": {"next_migration", "push", "test_database"},
 }
 
+const protectPaymentRows = "SELECT distlock.distlock_protect_rows('payments', 'payment/', 'id', exempt_insert => true);\n"
+
 func TestLifeCycle(t *testing.T) {
 	t.Parallel()
 	for tool, stages := range laterStages {
@@ -42,7 +44,7 @@ func newProject(t *testing.T, tool string) *fixture {
 	f.env = append(f.env, "TOOLS="+tools, "DIRECT_PORT="+f.address(postgres).Port())
 
 	printSQL, _, _ := strings.Cut(blocks["install"], "|")
-	fence := f.succeeds(printSQL) + "\n" + blocks["protect"] + "\n"
+	fence := f.succeeds(printSQL) + "\n" + blocks["protect"] + "\n" + protectPaymentRows
 	check(t, os.WriteFile(filepath.Join(f.dir, "fence.sql"), []byte(fence), 0o600))
 	return f
 }
@@ -75,7 +77,7 @@ func writeWithToken(token int, amount string) string {
 	return fmt.Sprintf(command, token, amount)
 }
 
-// expectFence checks that the floor is still 7, that the table is still protected, and that it has the given amounts.
+// expectFence checks that the floor is still 7, that the table and its rows are still protected, and that it has the given amounts.
 func (f *fixture) expectFence(stage, amounts string) {
 	f.Helper()
 	got := f.succeeds(`psql -XAt -c 'SELECT floor FROM distlock.distlock_fence' -c "SELECT string_agg(quote_nullable(amount), ',' ORDER BY id) FROM payments"`)
@@ -85,6 +87,7 @@ func (f *fixture) expectFence(stage, amounts string) {
 	}
 	f.fails(writeWithToken(6, "50"), "DL001")
 	f.fails(insert, "DL003")
+	f.fails(`psql -c "SELECT distlock.distlock_admit('billing', 7, 7); DELETE FROM payments"`, `requires a pass for lock "payment/`)
 	if f.Failed() {
 		f.Fatalf("the fence or the data did not survive the stage %s", stage)
 	}

@@ -80,7 +80,7 @@ func readPage() error {
 
 // insertSnippets completes the programs. It fails if the page has a block that no test uses.
 func insertSnippets() error {
-	used := map[string]bool{"install": true, "protect": true, "with-pass": true, "run": true}
+	used := map[string]bool{"install": true, "protect": true, "protect-rows": true, "with-pass": true, "run": true}
 	marker := regexp.MustCompile(`(?m)^([ \t]*)(?://|#|--) SNIPPET (\S+)$`)
 	err := filepath.WalkDir(work, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

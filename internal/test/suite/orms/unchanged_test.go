@@ -145,3 +145,12 @@ func TestOwnerNeedsNoPassForDDL(t *testing.T) {
 	f.succeeds(insert)
 	f.exec("ALTER TABLE payments ENABLE TRIGGER USER; DROP TABLE payments")
 }
+
+func TestUnchangedProgramWritesOnlyItsTenantsRows(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.exec("CREATE TABLE orders (tenant_id int NOT NULL);" + blocks["protect-rows"])
+	const asTenant = "distlock run tenant/42 -- ./with-pass psql -c "
+	f.succeeds(asTenant + "'INSERT INTO orders VALUES (42)'")
+	f.fails(asTenant+"'UPDATE orders SET tenant_id = 43'", `requires a pass for lock "tenant/43"`)
+}

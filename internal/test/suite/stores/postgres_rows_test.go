@@ -133,7 +133,7 @@ func TestConnectionPassEndsFrozenHolderOfItsRows(t *testing.T) {
 	const update = "SET lock_timeout = '20s'; UPDATE $s.orders SET id = id WHERE tenant = "
 	f.must(frozen, "BEGIN; "+admitOne+update+"1")
 	f.expect(f.connect("8:8:t/2"), update+"2", "ok")
-	f.expect(frozen, "SELECT $s.distlock_admit('job', 7, 7)", "ok")
+	f.expect(frozen, "SELECT 1", "ok") // another tenant's holder has not ended it
 	f.expect(f.connect("8:8:t/1"), update+"1", "ok")
 
 	// A pass for an unrelated lock is not checked.
