@@ -177,6 +177,7 @@ chart: $(HELM_DIR) ## test the Helm chart's output; REWRITE=1 regenerates docs/d
 .PHONY: examples
 examples: ## run the Go programs in docs/examples and the guarded writes in the manual (needs curl and postgresql)
 	cd docs/examples/service && $(GO) mod tidy -diff && $(GO) vet .
+	cd docs/examples/outbox && $(GO) mod tidy -diff && $(GO) vet .
 	cd internal/test/suite/stores && $(GO) vet -tags examples ./examples && $(GO) test -tags examples -vet=off -count=1 -parallel 4 -skip ^TestWorkers ./examples
 
 ##@ Clients

@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/distlock/distlock/client"
@@ -57,6 +58,29 @@ func TestServiceRejectsStalledUpload(t *testing.T) {
 				t.Errorf("the uploads printed %q, want %q", got, want)
 			}
 		})
+	}
+}
+
+func TestOutboxPassesTenantsOn(t *testing.T) {
+	t.Parallel()
+	srv, env := startLockServer(t), "export DATABASE_URL='"+startPostgres(t)+"'; "
+	srv.start(env + command(t, "schema.sql")).exits(0)
+	first := srv.start(env + command(t, "examples/outbox ."))
+	pid, err := strconv.Atoi(first.await(`worker (\d+) is joining`)[1])
+	check(t, err)
+	second := srv.start(env + command(t, "examples/outbox ."))
+	srv.start(env + command(t, "INSERT INTO outbox"))
+	first.await("published message")
+	second.await("published message")
+
+	check(t, syscall.Kill(pid, syscall.SIGTERM))
+	first.exits(0)
+	for _, tenant := range []string{"ada", "bob", "cyd", "dee", "eve", "flo"} {
+		second.await(`published message \d+ of ` + tenant)
+	}
+	stray := srv.start(env + `psql "$DATABASE_URL" -c "INSERT INTO outbox (tenant, body) VALUES ('ada', ''); DELETE FROM outbox"`)
+	if got := stray.exits(1); !strings.Contains(got, "outbox/items/") {
+		t.Errorf("a delete without a pass printed %q, want the name of a tenant's lock", got)
 	}
 }
 

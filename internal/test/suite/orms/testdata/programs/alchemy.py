@@ -47,10 +47,7 @@ async def run_async(driver: str) -> None:
     lock = await distlock.AsyncClient.from_env().lock("billing", shared=True, ttl=3600).acquire()
     while await asyncio.to_thread(sys.stdin.readline):
         try:
-            admit = text("SELECT distlock.distlock_admit(:name, :token, :floor)")
-            async with AsyncSession(engine) as session, session.begin():
-                await session.execute(admit, {"name": lock.name, "token": lock.token, "floor": lock.floor})
-                session.add(Payment(amount=50))
+            # SNIPPET sqlalchemy-async
             print("ok")
         except DBAPIError as error:
             print(error.orig.sqlstate)

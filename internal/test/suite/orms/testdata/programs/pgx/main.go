@@ -1,4 +1,4 @@
-// This program admits a pass with pgx.
+// This program runs the pgx snippet.
 package main
 
 import (
@@ -19,15 +19,7 @@ import (
 )
 
 func pay(ctx context.Context, pool *pgxpool.Pool, lock *client.Lock) error {
-	pass := lock.Pass()
-	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT distlock.distlock_admit($1, $2, $3)", lock.Name(), pass.Token, pass.Floor); err != nil {
-			return err
-		}
-		_, err := tx.Exec(ctx, "INSERT INTO payments (amount) VALUES (50)")
-		return err
-	})
-	return sqlfence.ErrorFrom(err)
+	// SNIPPET pgx
 }
 
 func main() {

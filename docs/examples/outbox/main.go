@@ -1,0 +1,79 @@
+// Command outbox publishes the messages in a PostgreSQL table. Any number of instances share the
+// tenants, and each tenant has one worker, which keeps its messages in order.
+package main
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/fence/sqlfence"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx); !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context) error {
+	db, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	locks, err := client.NewFromEnv()
+	if err != nil {
+		return err
+	}
+	defer locks.Close()
+
+	tenants := func(ctx context.Context) ([]string, error) {
+		rows, _ := db.Query(ctx, "SELECT name FROM tenants") // CollectRows returns the error
+		return pgx.CollectRows(rows, pgx.RowTo[string])
+	}
+	log.Printf("worker %d is joining the group", os.Getpid())
+	return locks.Divide(ctx, "outbox", tenants, func(ctx context.Context, tenant string, lock *client.Lock) error {
+		log.Printf("starting %s with token %d", tenant, lock.Token())
+		defer log.Printf("stopped %s", tenant)
+		for ctx.Err() == nil {
+			// A message in progress is finished, because the lock stays held until this function returns.
+			err := publishNext(lock.Context(), db, tenant, lock)
+			if errors.Is(err, pgx.ErrNoRows) {
+				time.Sleep(200 * time.Millisecond)
+			} else if err != nil {
+				return err // Divide logs it, and calls this function again
+			}
+		}
+		return nil
+	}, client.TTL(5*time.Second))
+}
+
+// publishNext publishes and removes a tenant's oldest message. A worker that dies before the commit
+// leaves the message to its successor, so a message may be published twice.
+func publishNext(ctx context.Context, db *pgxpool.Pool, tenant string, lock *client.Lock) error {
+	return sqlfence.ErrorFrom(pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+		pass := lock.Pass()
+		if _, err := tx.Exec(ctx, "SELECT distlock.distlock_admit($1, $2, $3)", lock.Name(), pass.Token, pass.Floor); err != nil {
+			return err
+		}
+		var id int64
+		var body string
+		const take = "DELETE FROM outbox WHERE id = (SELECT min(id) FROM outbox WHERE tenant = $1) RETURNING id, body"
+		if err := tx.QueryRow(ctx, take, tenant).Scan(&id, &body); err != nil {
+			return err
+		}
+		log.Printf("published message %d of %s: %s", id, tenant, body) // a real worker would call a broker
+		return nil
+	}))
+}
