@@ -334,7 +334,7 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 COMPARE ?=
 
 .PHONY: compare
-compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs/performance.md (needs etcd 3.7, libzookeeper-java, redis-server, python3-venv, Node.js 20 with npm, and JDK 17 with Maven)
+compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs (needs etcd 3.7, libzookeeper-java, redis-server, python3-venv, Node.js 20 with npm, and JDK 17 with Maven)
 	mkdir -p .bench
 	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .
 	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)

@@ -14,7 +14,7 @@ import (
 // ErrTokenExpiring matches the Err of a Warning that the client's JWT is about to expire and has
 // not been replaced. The client warns once per token, and only after Kubernetes or SPIRE would
 // have rotated it. The Warning's Deadline is the token's expiry.
-var ErrTokenExpiring = errors.New("the access token is expiring")
+var ErrTokenExpiring = errors.New("the bearer token is expiring")
 
 const (
 	tokenFetchTimeout = 10 * time.Second
@@ -145,7 +145,7 @@ func (cs *connections) fetchToken() error {
 
 func (cs *connections) warnOfExpiry(v validity, detail error) {
 	err := fmt.Errorf("%w at %s, and locks will be lost soon after: %w", ErrTokenExpiring, v.expires.UTC().Format(time.RFC3339), detail)
-	cs.warn("the access token has not been replaced", Warning{Deadline: v.expires, Err: err})
+	cs.warn("the bearer token has not been replaced", Warning{Deadline: v.expires, Err: err})
 }
 
 // sleepOnClock waits for d, and reports false if the client is closed first.

@@ -173,7 +173,7 @@ func (a *access) add(cmd *cobra.Command) {
 	flags.StringVar(&a.files.CA, "tls-ca", "", "CA `FILE` for verifying servers")
 	flags.StringVar(&a.files.Cert, "tls-cert", "", "client certificate `FILE`")
 	flags.StringVar(&a.files.Key, "tls-key", "", "key `FILE` for --tls-cert")
-	flags.StringVar(&a.tokenFile, "token-file", "", "read the access token from `FILE`")
+	flags.StringVar(&a.tokenFile, "token-file", "", "read the bearer token from `FILE`")
 	flags.StringVar(&a.githubAudience, "github-audience", "", "in GitHub Actions, request and renew the job's token for `AUDIENCE`")
 	cmdline.BindEnv(flags, "tls", "tls-ca", "tls-cert", "tls-key", "token-file", "github-audience")
 }

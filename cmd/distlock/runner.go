@@ -247,7 +247,7 @@ func (r *runner) lostExit(lock *client.Lock, cause error) error {
 	if authErr := r.authError.Load(); authErr != nil && errors.As(cause, &lost) && lost.Cause == client.CauseUnreachable {
 		why, renew := authErr.Message, r.access.renewalAdvice()
 		if authErr.Reason == auth.TokenUnknown { // the token was valid when the lock was granted
-			why = "the access token was revoked"
+			why = "the bearer token was revoked"
 		}
 		cause = fmt.Errorf("lock %q lost: %s: %s and try again", r.names[0], why, renew)
 	}

@@ -24,7 +24,7 @@ func (r *runner) watchToken(c *client.Client) (stop func()) {
 	go func() {
 		defer close(done)
 		followExpiry(ctx, file, c.Admin().WhoAmI, func(expires time.Time) {
-			cmdline.Notify("warning: the access token is expiring at %s, and locks will be lost soon after: write a new token to %s",
+			cmdline.Notify("warning: the bearer token is expiring at %s, and locks will be lost soon after: write a new token to %s",
 				expires.UTC().Format(time.RFC3339), file)
 		})
 	}()

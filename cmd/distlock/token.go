@@ -17,7 +17,7 @@ import (
 )
 
 func tokenCommand() *cobra.Command {
-	return cmdline.Group("token", "Create, list and revoke client access tokens",
+	return cmdline.Group("token", "Create, list and revoke client bearer tokens",
 		tokenNewCommand(), tokenLsCommand(), tokenRevokeCommand())
 }
 

@@ -462,7 +462,7 @@ func (e *DeniedError) Error() string {
 	}
 	text := fmt.Sprintf("%s may not %s: %s", e.Principal, what, e.Rule)
 	if e.Principal == Anonymous {
-		text += "; no credentials were sent, so use an access token or a client certificate"
+		text += "; no credentials were sent, so use a bearer token or a client certificate"
 	}
 	return text
 }

@@ -28,7 +28,7 @@ export class ExpiryWarning {
     const { expires } = this.#pending;
     this.#pending = undefined;
     if (now >= expires + LEEWAY) return; // calls report the expiry
-    this.#warn(`the access token is expiring at ${new Date(expires).toISOString()}, and locks will be lost soon after: write a new token to ${this.#file}`);
+    this.#warn(`the bearer token is expiring at ${new Date(expires).toISOString()}, and locks will be lost soon after: write a new token to ${this.#file}`);
   }
 }
 

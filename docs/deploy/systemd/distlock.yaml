@@ -95,7 +95,7 @@ data-dir: /var/lib/distlock
 # authorization policy FILE
 #policy: <FILE>
 
-# read access token hashes from FILE
+# read bearer token hashes from FILE
 #tokens: <FILE>
 
 # accept JWTs from the issuers in FILE

@@ -27,7 +27,7 @@ class ExpiryWarning:
         expires, self._pending = self._pending[1], None
         if now < expires + LEEWAY:  # after that, calls report the expiry
             log_warning(
-                "the access token is expiring at %s, and locks will be lost soon after: write a new token to %s",
+                "the bearer token is expiring at %s, and locks will be lost soon after: write a new token to %s",
                 time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expires)),
                 self._file,
             )

@@ -106,7 +106,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&f.trustDomain, "tls-trust-domain", nil, "CAs of SPIFFE trust domains, as `DOMAIN`=FILE,...")
 	flags.StringVar(&f.TLSClientAuth, "tls-client-auth", "", "client certificate mode: none, optional or require")
 	flags.StringVar(&f.Policy, "policy", "", "authorization policy `FILE`")
-	flags.StringVar(&f.Tokens, "tokens", "", "read access token hashes from `FILE`")
+	flags.StringVar(&f.Tokens, "tokens", "", "read bearer token hashes from `FILE`")
 	flags.StringVar(&f.Issuers, "issuers", "", "accept JWTs from the issuers in `FILE`")
 	flags.StringVar(&f.AuditLog, "audit-log", "", "audit log `FILE`; - for standard output")
 	flags.StringVar(&f.TLSMode, "tls-mode", "", "require, or optional to also accept plaintext clients (default require)")

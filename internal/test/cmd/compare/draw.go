@@ -20,7 +20,7 @@ type report interface {
 // figure is a bar chart, and its place in the docs.
 type figure struct {
 	file               string // empty if the report has only a table
-	marker             string // the line in performance.md after which the plot and the table go
+	marker             string // the line in the page after which the plot and the table go
 	title, description string
 	groups             []group
 }
@@ -52,12 +52,15 @@ var english = message.NewPrinter(language.English) // 12,345
 
 func millis(us int64) string { return fmt.Sprintf("%.2f ms", float64(us)/1000) }
 
-// endMarker ends a generated part of performance.md.
+// endMarker ends a generated part of a page.
 const endMarker = "<!-- until here -->"
 
-// publish writes the plot, and replaces the report's part of performance.md.
+// publish writes the plot, and replaces the report's part of the page that has its marker.
 func publish(r report, docs string) error {
-	f, page := r.figure(), filepath.Join(docs, "performance.md")
+	f, page := r.figure(), filepath.Join(docs, "dev", "benchmarks.md")
+	if text, _ := os.ReadFile(page); !strings.Contains(string(text), f.marker) {
+		page = filepath.Join(docs, "performance.md")
+	}
 	text, err := os.ReadFile(page)
 	if err != nil {
 		return err

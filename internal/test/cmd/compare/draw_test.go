@@ -13,13 +13,9 @@ import (
 	"github.com/distlock/distlock/internal/bench"
 )
 
-// TestPublish checks that docs/performance.md has markers for the tables, that publishing is idempotent,
+// TestPublish checks that the pages have markers for the tables, that publishing is idempotent,
 // and that the plots are well-formed XML.
 func TestPublish(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/performance.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	c := singleReport{About: "a test", Runs: []run{
 		{Workers: 64, Durable: true, Results: []bench.Result{
 			{What: "pair of bare echoes, unary", PerSecond: 1000},
@@ -41,18 +37,25 @@ func TestPublish(t *testing.T) {
 		{Lost: 50, LongestGap: 20000 * ms, HealthyP50: 12 * ms, P50: never, Recovery: never},
 	}}}}
 	dir := t.TempDir()
-	shown := filepath.Join(dir, "performance.md")
-	if err := os.WriteFile(shown, page, 0o600); err != nil {
-		t.Fatal(err)
+	pages := []string{"performance.md", "dev/benchmarks.md"}
+	for _, page := range pages {
+		text, err := os.ReadFile(filepath.Join("../../../../docs", page))
+		if err := errors.Join(err, os.MkdirAll(filepath.Join(dir, "dev"), 0o700), os.WriteFile(filepath.Join(dir, page), text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	var first string
 	for range 2 {
 		if err := errors.Join(publish(c, dir), publish(clusters, dir), publish(faulty, dir)); err != nil {
 			t.Fatal(err)
 		}
-		text, err := os.ReadFile(shown)
-		if err != nil {
-			t.Fatal(err)
+		var text []byte
+		for _, page := range pages {
+			part, err := os.ReadFile(filepath.Join(dir, page))
+			if err != nil {
+				t.Fatal(err)
+			}
+			text = append(text, part...)
 		}
 		if first == "" {
 			first = string(text)

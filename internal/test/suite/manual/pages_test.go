@@ -117,14 +117,14 @@ func TestStatusFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestLevelsAreDocumented checks that the table of feature levels in docs/backup.md ends with
+// TestLevelsAreDocumented checks that the table of feature levels in lease/machine/DESIGN.md ends with
 // the newest level.
 func TestLevelsAreDocumented(t *testing.T) {
 	newest := strconv.Itoa(featurelevel.Newest)
-	_, table, _ := strings.Cut(read(t, "docs", "backup.md"), "\n| Level | What it added |\n")
+	_, table, _ := strings.Cut(read(t, "lease", "machine", "DESIGN.md"), "\n| Level | What it added |\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest+" | ") {
-		t.Errorf("the table in docs/backup.md does not end with level %s: %q", newest, rows[len(rows)-1])
+		t.Errorf("the table in lease/machine/DESIGN.md does not end with level %s: %q", newest, rows[len(rows)-1])
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/distlock/distlock/client"
 )
 
-// incident is a row of the survival table in docs/cluster.md. Its faults begin together.
+// incident is a row of the survival table in docs/concepts.md. Its faults begin together.
 type incident struct {
 	name             string
 	members          int
@@ -125,6 +125,39 @@ func TestSurvival(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestSurvivalOfOutages cuts holders off from all members, for a third and for a sixth of their TTL.
+func TestSurvivalOfOutages(t *testing.T) {
+	const strikeAt, phases = 25 * time.Second, 8
+	for part, limit := range map[time.Duration]time.Duration{3: 10, 6: 7} { // the limit is in twelfths of the TTL
+		g := &gaps{longest: make(map[time.Duration]time.Duration)}
+		playScript(t, 3, func(w *world, _ string, _ []string) {
+			var faults []fault
+			for _, ttl := range survivalTTLs {
+				outage := fault{kind: partition, until: strikeAt + ttl/part}
+				for i := range time.Duration(phases) {
+					u := w.newHolder(fmt.Sprint("holder-", ttl, "-", int(i)), false)
+					w.tasks.Go(func() { w.holdFrom(strikeAt-2*ttl/3+ttl/3*i/phases+5*time.Millisecond, u, ttl, g) })
+					for _, m := range w.members {
+						outage.cuts = append(outage.cuts, link{u.host, m.name}, link{m.name, u.host})
+					}
+				}
+				faults = append(faults, outage)
+			}
+			w.advance(strikeAt - w.now())
+			for _, outage := range faults {
+				w.begin(outage)
+			}
+			w.advance(26 * time.Second)
+		})
+		for _, ttl := range survivalTTLs {
+			t.Logf("TTL %v, outage of %v: renewed %v late", ttl, ttl/part, (g.longest[ttl] - ttl/3).Round(10*time.Millisecond))
+			if gap := g.longest[ttl]; gap >= ttl*limit/12 || gap < ttl/3+ttl/part/2 {
+				t.Errorf("with a TTL of %v, an outage of %v caused a gap of %v, want it below %v", ttl, ttl/part, gap, ttl*limit/12)
+			}
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ final class ExpiryWarning {
         warnAt = Long.MAX_VALUE;
         if (now < expires + LEEWAY) { // after that, calls report the expiry
             Instant at = Instant.ofEpochSecond(expires);
-            warn.accept("the access token is expiring at " + at + ", and locks will be lost soon after: write a new token to " + file);
+            warn.accept("the bearer token is expiring at " + at + ", and locks will be lost soon after: write a new token to " + file);
         }
     }
 
