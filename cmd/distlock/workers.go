@@ -137,5 +137,8 @@ func showGroups(w io.Writer, groups []groupView) {
 			})
 		}
 		output.WriteTable(w, []output.Column{{Name: "LEASE"}, {Name: "OWNER", MinWidth: 8}, {Name: "HOLDS"}, {Name: "WAITS FOR"}, {Name: "LISTS"}}, rows)
+		if g.Unowned > 0 {
+			fmt.Fprintln(w, "If that lasts, read the workers' logs. They name each item whose name is invalid or whose lock is refused.")
+		}
 	}
 }

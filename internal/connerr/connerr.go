@@ -63,7 +63,7 @@ func Parse(s *status.Status) Failure {
 		return Failure{NotGRPC, "the server speaks HTTP/1.1, not gRPC; use its gRPC port, not its HTTP address"}
 	case strings.HasPrefix(text, "unexpected HTTP status code"): // the response's details follow the semicolon
 		text, _, _ = strings.Cut(text, ";")
-		return Failure{NotGRPC, "not a gRPC server: " + text}
+		return Failure{NotGRPC, "not a gRPC server: " + text + "; use distlock's gRPC port, not its HTTP address"}
 	case strings.Contains(text, "client connection is closing"), strings.Contains(text, "use of closed network connection"):
 		return Failure{Other, NoResponse}
 	case strings.HasPrefix(text, "error reading server preface: "):

@@ -153,7 +153,7 @@ func (r *Report) reportLinks(node string, links []link) {
 	if len(targets) > 0 {
 		says = append(says, node+" cannot reach "+joinNames(targets)+": "+r.peerOf(targets[0]).Why)
 	}
-	const do = "these members are running, so check the firewalls and routes between their peer addresses, and their certificates; " +
+	const do = "these members are running, so check the firewalls and routes between them, their --peer-address and their certificates; " +
 		"a member that cannot reach the leader cannot forward calls"
 	r.add(Wrong, node, "peers", do, "%s", strings.Join(says, "; "))
 }

@@ -50,6 +50,17 @@ def test_stale_write_is_rejected(distlock_server: str, store: Any) -> None:
     assert guard.floor_key("a{b}").startswith("fence:{sha256:")
 
 
+def test_raised_floor_shuts_out_the_earlier_holder(distlock_server: str, store: Any) -> None:
+    guard = distlock.RedisGuard(store)
+    with distlock.Client(distlock_server) as client:
+        with client.lock("orders/42") as old:
+            late = distlock.RequestPass(old.headers("orders/42"), "orders/42")
+        with client.lock("orders/42") as lock:
+            guard.raise_floor(lock, "orders/42")
+    with pytest.raises(distlock.StaleError):
+        guard.write(late, "orders/42", ("SET", guard.key("orders/42", "total"), 0))
+
+
 def test_large_counters_are_returned_as_integers(distlock_server: str, store: Any) -> None:
     """Lua rounds integers above 2^53, so the script returns them as strings."""
     guard = distlock.RedisGuard(store)

@@ -230,7 +230,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: '{{ $labels.group }} in {{ $labels.job }} is failing'
-          description: The job has reported a failure, and no success in the last 26 hours.
+          description: The job has reported a failure, and has not succeeded in time.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobfails
 
       # Only the leader counts, because a disconnected member does not see the hold end. The window bridges an election.

@@ -29,8 +29,9 @@ def _text(value: Union[bytes, str, int]) -> str:
 class RedisGuard:
     """Guards resources in Redis. One script checks the token, raises the floor and writes.
 
-    redis is a client with redis-py's eval method. It may retry a script for at most 30 seconds. All
-    programs that write to a resource must use the same prefix.
+    redis is a client with redis-py's eval method. It may retry a script for at most 30 seconds, so
+    each write leaves a key that expires after that time. All programs that write to a resource must
+    use the same prefix.
     """
 
     def __init__(self, redis: Any, prefix: str = "") -> None:
@@ -47,6 +48,10 @@ class RedisGuard:
     def floor_key(self, resource: str) -> str:
         """Returns the key of the resource's floor."""
         return f"{self._prefix}fence:{{{_tag(resource)}}}"
+
+    def raise_floor(self, lock: Holder, resource: str) -> None:
+        """Shuts out earlier holders without writing. Call it before you read data that you will write back."""
+        self.write(lock, resource)
 
     def write(self, lock: Holder, resource: str, *commands: Sequence[Any]) -> List[Any]:
         """Runs commands unless the lock's token is stale. Each command is a name, a key and
