@@ -24,7 +24,9 @@ import (
 // Divide outlasts outages, and joins again if it loses its lease. When ctx is done or the client is closed, it hands its items over,
 // and returns once every call of work has returned. The error is that of ctx, ErrClosed, that of the
 // first call of items, or a refusal such as ErrDenied.
-func (c *Client) Divide(ctx context.Context, group string, items Items, work func(ctx context.Context, item string, l *Lock) error, opts ...DivideOption) error {
+func (c *Client) Divide(
+	ctx context.Context, group string, items Items, work func(ctx context.Context, item string, l *Lock) error, opts ...DivideOption,
+) error {
 	o := divideOptions{ttl: DefaultTTL, settle: 3 * time.Second, refresh: 5 * time.Second}
 	o.onError = func(item string, err error) {
 		slog.Warn("distlock: an item failed", "group", group, "item", item, "error", err)
