@@ -46,10 +46,15 @@ func TestLeaseInDoubtOutlastsOutage(t *testing.T) {
 		if err := lease.Err(); !errors.Is(err, client.ErrInDoubt) || lease.Remaining() != 0 {
 			s.Errorf("the lease has Err = %v and Remaining = %v, want it in doubt", err, lease.Remaining())
 		}
-		time.AfterFunc(time.Second, s.startServer)
-		later := s.holdUnder(lease, "later")
+		acquired := make(chan error, 1)
+		go func() {
+			_, err := lease.Acquire(s.Context(), "later")
+			acquired <- err
+		}()
+		time.Sleep(time.Second)
+		s.startServer()
 		time.Sleep(time.Minute)
-		if err := errors.Join(lease.Err(), plain.Err(), later.Err()); err != nil {
+		if err := errors.Join(lease.Err(), plain.Err(), <-acquired); err != nil {
 			s.Errorf("after the outage: %v", err)
 		}
 		waitUntilFree(s.T, s.operator, "limited")
