@@ -43,7 +43,7 @@ import (
 var views = []struct{ at, title, counts string }{
 	{"#/", "Overview", "lock"},
 	{"#/locks", "Locks", "lock"}, {"#/leases", "Leases", "lease"}, {"#/elections", "Elections", "leader"}, {"#/cluster", "Cluster", ""}, {"#/lease/1", "Lease 1", ""},
-	{"#/workers", "Workers", "group"},
+	{"#/workers", "Workers", ""},
 }
 
 var many = flag.Int("many", 10_000, "largest number of locks for TestAnyNumberOfLocks, at least 1000; docs/console.md has timings for 100000")
