@@ -39,6 +39,9 @@ func (cl *claim) run() {
 	l, err := cl.acquire()
 	if err == nil {
 		cl.hold(l)
+		if errors.Is(context.Cause(cl.ctx), ErrReleased) { // by the function, which would otherwise run in a loop
+			w.pause(cl.member, firstRestartPause)
+		}
 		return
 	}
 	wasStopped := cl.ctx.Err() != nil
@@ -109,7 +112,7 @@ func (cl *claim) hold(l *Lock) {
 	select {
 	case <-working.Done():
 	case <-l.Done(): // the item must not stay without an owner
-		if w.client.renewal.isClosed() { // Close keeps the lease alive until the claims end
+		if w.client.renewal.isClosed() { // Close has kept the lock
 			<-working.Done()
 		}
 	}

@@ -108,10 +108,14 @@ func finishContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 }
 
+// giveBack releases a lock, also while Close keeps its lease for the sake of other items.
 func giveBack(l *Lock) {
 	within, cancel := finishContext(l.Context())
 	defer cancel()
 	l.GiveBack(within)
+	if l.client.renewal.isClosed() {
+		l.client.sendAfterClose(l.session.cluster, l.releaseOperation(0))
+	}
 }
 
 // balance takes a step after each change, until ctx is done.

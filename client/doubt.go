@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -32,7 +34,8 @@ var ErrInDoubt = errors.New("in doubt")
 // MaxDoubt cannot be combined with NoRenew or UnderLeaseID.
 //
 // With Client.Grant or Client.Divide, MaxDoubt applies to the lease and to its locks, except for those
-// with a maximum hold time.
+// with a maximum hold time, and those granted moments before the outage. The client must be allowed to read the locks.
+// While the lease is in doubt, acquisitions under it fail with ErrInDoubt.
 func MaxDoubt(d time.Duration) LeaseOption { return func(o *acquireOptions) { o.maxDoubt = d } }
 
 func checkMaxDoubt(o *acquireOptions) error {
@@ -110,10 +113,10 @@ func (l *Lock) checkIdentity(ctx context.Context) error {
 	return nil
 }
 
-// checkLeaseIdentity ends an explicit lease if its ID now belongs to another lease. The server
+// checkLeaseIdentity returns a *LostError if an explicit lease's ID now belongs to another lease. The server
 // responds to a repeated Grant with the same ID only while that lease is alive.
-func (r *renewal) checkLeaseIdentity(s *session) error {
-	answer, err := r.conns.doIn(r.ctx, s.cluster, copyOperation(s.grant))
+func (r *renewal) checkLeaseIdentity(ctx context.Context, s *session) error {
+	answer, err := r.conns.doIn(ctx, s.cluster, copyOperation(s.grant))
 	id := answer.GetGrant().GetLeaseId()
 	if id == s.id || (err != nil && !errors.Is(err, ErrLeaseGone)) {
 		return err
@@ -121,18 +124,45 @@ func (r *renewal) checkLeaseIdentity(s *session) error {
 	if id != 0 {
 		r.addCleanup(task{cluster: s.cluster, op: endLeaseOperation(id), expires: r.now() + maxLifetime(s.ttl)})
 	}
+	return unknownHold(s.id)
+}
+
+// confirmHold ends a lock in doubt unless its own lease holds it. A repeated token may belong to another lease.
+func (r *renewal) confirmHold(l *Lock) error {
+	resp, err := invoke(r.ctx, r.conns, (*connection).locks, pb.LockServiceClient.Get, &pb.GetRequest{Name: l.Name()})
+	if err != nil {
+		return err
+	}
+	holders := resp.GetLock().GetHolders()
+	i := slices.IndexFunc(holders, func(h *pb.Holder) bool { return fence.Token(h.GetToken()) == l.token })
+	switch {
+	case i < 0 && int(resp.GetLock().GetHolderCount()) > len(holders): // it may be among the unlisted ones
+		return r.checkHold(l)
+	case i >= 0 && holders[i].GetLeaseId() == l.leaseID:
+		return nil
+	}
+	lost := &LostError{Cause: CauseForceReleased}
+	if i >= 0 {
+		lost = unknownHold(l.leaseID)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.gone = true
-	r.end(s, unknownHold(s.id))
+	if l.ctx.Err() == nil { // an expired lock keeps its place, which schedules its release
+		r.endLock(l, lost)
+	}
 	return nil
 }
 
 // Callers of the functions below must hold renewal.mu.
 
+// mayBeAnother reports whether an explicit lease has been in doubt since its last renewal, so that its ID may have been reused.
+func (s *session) mayBeAnother(now time.Duration) bool {
+	return !s.implicit && s.maxDoubt > 0 && now >= s.deadline()
+}
+
 // needsConfirming reports whether an explicit lease is in doubt, and was not checked just now.
 func (s *session) needsConfirming(now time.Duration) bool {
-	return !s.implicit && s.maxDoubt > 0 && now >= s.deadline() && now > s.checkedAt+s.ttl/2
+	return s.mayBeAnother(now) && now > s.checkedAt+s.ttl/2
 }
 
 // sharesDoubt reports whether a lock is in doubt whenever its session is. Under an explicit lease,

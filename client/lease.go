@@ -185,7 +185,9 @@ func (l *Lease) AcquireAll(ctx context.Context, names []string, opts ...LeaseAcq
 }
 
 func (l *Lease) acquire(caller context.Context, names []string, a *acquisition) (*Lock, error) {
-	if err := l.Err(); err != nil && !errors.Is(err, ErrInDoubt) {
+	if err := l.Err(); errors.Is(err, ErrInDoubt) {
+		return nil, err
+	} else if err != nil {
 		return nil, l.endedError()
 	}
 	ctx, cancel := context.WithCancelCause(caller)
@@ -213,7 +215,7 @@ func (l *Lease) endedError() error {
 // avoid that, release the locks first.
 //
 // ctx limits only how long Revoke waits. If the server has not responded by then, the
-// client keeps retrying in the background.
+// client keeps retrying in the background, unless the lease was in doubt.
 func (l *Lease) Revoke(ctx context.Context) error {
 	c, s := l.client, l.session
 	state := c.renewal.revoke(s)
@@ -222,6 +224,11 @@ func (l *Lease) Revoke(ctx context.Context) error {
 	}
 	if state.otherCluster {
 		return l.Err()
+	}
+	if state.inDoubt { // without a response, the lease expires
+		if err := c.renewal.checkLeaseIdentity(ctx, s); err != nil {
+			return err
+		}
 	}
 	op := revokeOperation(s.id, c.owner)
 	_, err := c.conns.doIn(ctx, s.cluster, op)

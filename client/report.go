@@ -114,11 +114,12 @@ func (r *renewal) checkHolds(s *session) {
 	count, locks, confirming := s.lossCount, slices.Clone(s.locks), s.needsConfirming(r.now())
 	r.mu.Unlock()
 	var err error
+	check := r.checkHold
 	if confirming {
-		err = r.checkLeaseIdentity(s)
+		check, err = r.confirmHold, r.checkLeaseIdentity(r.ctx, s)
 	}
 	for i := 0; i < len(locks) && err == nil; i++ {
-		err = r.checkHold(locks[i])
+		err = check(locks[i])
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,9 +127,17 @@ func (r *renewal) checkHolds(s *session) {
 	if err == nil {
 		s.lossesSeen = max(s.lossesSeen, count)
 	}
-	if confirming && (err == nil || errors.Is(err, ErrDenied)) { // the policy may not allow checking tokens
+	lost, isLost := errors.AsType[*LostError](err)
+	switch {
+	case !confirming:
+	case err == nil:
 		s.checkedAt = r.now()
 		r.renewBy(s, s.checkedAt)
+	case isLost:
+		s.gone = true
+		r.end(s, lost)
+	case errors.Is(err, ErrDenied):
+		r.end(s, &LostError{Cause: CauseUnreachable, LeaseID: s.id, Reason: "MaxDoubt needs the permission to read the lease's locks"})
 	}
 }
 

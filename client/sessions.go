@@ -230,7 +230,7 @@ type releaseState struct {
 	outcome      *pb.Outcome // see Lock.SetOutcome
 	closed       bool        // the client was closed before; otherwise the caller must call releases.Done
 	otherCluster bool        // the lease is in a cluster that has been replaced
-	inDoubt      bool        // the lock was in doubt, and has an implicit lease
+	inDoubt      bool        // the lease was in doubt, so check its identity first
 }
 
 // beginRelease makes Close wait for a release or revocation. The caller must hold r.mu.
@@ -246,7 +246,9 @@ func (r *renewal) revoke(s *session) releaseState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.end(s, ErrReleased)
-	return r.beginRelease(s)
+	state := r.beginRelease(s)
+	state.inDoubt = s.mayBeAnother(r.now())
+	return state
 }
 
 // release releases a handle, or all handles of its hold. If none is left, it ends the

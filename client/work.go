@@ -34,32 +34,39 @@ func (r *renewal) keep(s *session) {
 	r.releases.Add(1)
 }
 
-// stopWorking undoes beginWork. If Close has kept the session, it ends it and reports true.
-func (r *renewal) stopWorking(s *session) bool {
+// stopWorking undoes beginWork. If Close has kept the session, it ends it.
+func (r *renewal) stopWorking(s *session) (wasKept, inDoubt bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s.working = false
 	if s.kept {
 		r.end(s, ErrReleased)
 	}
-	return s.kept
+	return s.kept, s.mayBeAnother(r.now())
 }
 
 // endWork ends a session's lease if Close has kept it. If no server responds in time, the lease expires.
 func (c *Client) endWork(s *session) {
-	if !c.renewal.stopWorking(s) {
+	wasKept, inDoubt := c.renewal.stopWorking(s)
+	if !wasKept {
 		return
 	}
 	defer c.renewal.releases.Done()
 	defer c.renewal.kept.Add(-1)
+	switch {
+	case s.implicit:
+		c.sendAfterClose(nil, abandonOperation(&pb.AbandonRequest{RequestId: s.request}))
+	case !inDoubt:
+		c.sendAfterClose(s.cluster, endLeaseOperation(s.id))
+	}
+}
+
+// sendAfterClose delivers an operation for a kept session, if it can do so in time. connections.retry refuses calls by then.
+func (c *Client) sendAfterClose(in *cluster, op *pb.Operation) {
 	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
 	defer cancel()
-	for { // connections.retry may refuse calls by now
-		op := abandonOperation(&pb.AbandonRequest{RequestId: s.request})
-		if !s.implicit {
-			op = endLeaseOperation(s.id)
-		}
-		_, err := c.conns.tryRound(ctx, op, attemptOptions{timeout: c.conns.attemptTimeout()}, isFinal)
+	for {
+		_, err := c.conns.tryRound(ctx, copyOperation(op), attemptOptions{timeout: c.conns.attemptTimeout(), cluster: in}, isFinal)
 		if err == nil || isFinal(err) || !sleep(ctx, 100*time.Millisecond) {
 			return
 		}

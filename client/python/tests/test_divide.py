@@ -187,16 +187,49 @@ def test_failed_listing_keeps_the_list(group, kind):
 @both
 def test_close_keeps_items_until_their_functions_return(group, kind, monkeypatch):
     monkeypatch.setattr(distlock.core, "CLOSE_TIMEOUT", 0.01)
-    may_return, group.items = threading.Event(), ["a"]
-    client, _ = group.join(kind, after=lambda item, lock: may_return.wait())
+    may_return, group.items = threading.Event(), ["a", "b"]
+    client, _ = group.join(kind, after=lambda item, lock: item == "b" or may_return.wait(60))
     until(group.loads)
     client.close() if kind == "threads" else asyncio.run(client.close())
-    held = group.operator.get(f"{group.name}/items/a").holders
+    until(lambda: [lock.name for lock in group.locks()] == [f"{group.name}/items/a"])
     monkeypatch.undo()
     may_return.set()
-    assert held
     until(lambda: group.raised and not group.locks())
     assert isinstance(group.raised[0], distlock.ClosedError)
+
+
+def test_item_is_acquired_again_after_its_function_has_released_it(group):
+    tokens, stop = set(), threading.Event()
+
+    def work(item, lock, _):
+        tokens.add(lock.token)
+        lock.release()
+        if len(tokens) == 2:
+            stop.set()
+
+    group.operator.divide(group.name, ["a"], work, settle=0, stop=stop)
+    assert len(tokens) >= 2
+
+
+def test_end_of_event_loop_cancels_work_only_once(group):
+    saved = []
+
+    async def main():
+        async def work(item, lock):
+            try:
+                started.set()
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.to_thread(until, lambda: len(group.locks()) == 1)  # the worker has left
+                saved.append(item)
+
+        started = asyncio.Event()
+        dividing = asyncio.create_task(distlock.AsyncClient(group.endpoint).divide(group.name, ["a"], work, settle=0))
+        await started.wait()
+        return dividing
+
+    asyncio.run(main())
+    assert saved == ["a"] and not group.locks()
 
 
 def test_closed_item_is_queued_for(group):

@@ -220,12 +220,14 @@ class Core:
         await asyncio.wait({self._closing}, timeout=CLOSE_TIMEOUT if self._busy else None)
 
     def end_work(self, hold: HoldState) -> None:
-        """Releases a lease that close has kept, once none of its holds has running work."""
+        """Releases a hold that close has kept, and its lease once no other hold has running work."""
         busy = self._busy.get(hold.lease)
-        if not busy or not self._idle:
+        if not busy or hold not in busy or not self._idle:
             return
         busy.discard(hold)
-        if not busy:
+        if busy:
+            self.cleanup.start(hold.release_request(), hold.lease, now())
+        else:
             del self._busy[hold.lease]
             self._release_leases([hold.lease])
         if not self._busy:

@@ -5,7 +5,8 @@ import contextlib
 import inspect
 import logging
 import threading
-from typing import Any, Awaitable, Callable, Iterable, Optional, Union
+import time
+from typing import Any, Awaitable, Callable, Iterable, List, Optional, Union
 
 from . import validate
 from .callbacks import Runner
@@ -71,19 +72,28 @@ def in_tasks(work: Callable[[str, Any], Awaitable[object]]) -> Start:
     caller = asyncio.get_running_loop()
 
     def start(item: str, lock: Any, finish: Outcome) -> Callable[[], object]:
-        task: Optional["asyncio.Task[None]"] = None
+        tasks: List["asyncio.Task[Any]"] = []
 
         async def call() -> None:
             await work(item, lock)  # inside the task, so that it captures every error, even if work is not async
 
         def begin() -> None:
-            nonlocal task
-            task = caller.create_task(call())
-            task.add_done_callback(lambda ended: finish(asyncio.CancelledError() if ended.cancelled() else ended.exception()))
+            # asyncio.run cancels all tasks when it ends. An idle task shows that, so that a second cancellation does not abort the cleanup.
+            tasks[:] = caller.create_task(call()), caller.create_task(asyncio.Event().wait())
+            tasks[0].add_done_callback(end)
+
+        def end(task: "asyncio.Task[Any]") -> None:
+            cancellation = None if tasks[1].done() else asyncio.CancelledError()
+            tasks[1].cancel()
+            finish(cancellation if task.cancelled() else task.exception())
+
+        def cancel() -> None:
+            if not tasks[1].done():
+                tasks[0].cancel()
 
         def stop() -> None:
             with contextlib.suppress(RuntimeError):  # the caller's loop is closed
-                caller.call_soon_threadsafe(lambda: task and task.cancel())
+                caller.call_soon_threadsafe(cancel)
 
         try:
             caller.call_soon_threadsafe(begin)
@@ -101,7 +111,8 @@ def divide(core: Core, settings: Settings, items: Items, stop: threading.Event) 
     try:
         run(worker.begin())
         listed_at = monotonic()
-        while not stop.wait(STOP_POLL) and not worker.has_failed:
+        while not stop.is_set() and not worker.has_failed:
+            time.sleep(STOP_POLL)  # stop.wait takes a lock, on which a signal handler that calls stop.set would deadlock
             if callable(items) and monotonic() - listed_at >= settings.refresh:
                 try:
                     run(worker.set_list(ItemList(items())))

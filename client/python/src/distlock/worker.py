@@ -320,6 +320,8 @@ class Claim:
             if error is None or monotonic() - began > LAST_RESTART_PAUSE:
                 pause = FIRST_RESTART_PAUSE
             await asyncio.wait({self._stopped}, timeout=pause)
+            if state_of(lock).ended:  # the function has released it
+                self.stop()
             pause = min(2 * pause, LAST_RESTART_PAUSE)
 
     async def _call(self, lock: Hold) -> Optional[BaseException]:

@@ -324,6 +324,17 @@ func TestDivideContainsBadItems(t *testing.T) {
 	})
 }
 
+func TestDivideDoesNotSpinOnReleasedLock(t *testing.T) {
+	runGroupScene(t, 1, func(s *groupScene) {
+		var calls atomic.Int64
+		s.start(s.items, func(ctx context.Context, _ string, l *client.Lock) error { calls.Add(1); return l.Release(ctx) })
+		time.Sleep(13 * time.Second)
+		if n := calls.Load(); n < 8 || n > 11 {
+			s.Errorf("calls = %d, want about one a second", n)
+		}
+	})
+}
+
 func TestDivideWaitsForStuckFunction(t *testing.T) {
 	runGroupScene(t, 1, func(s *groupScene) {
 		unstuck := make(chan struct{})
@@ -364,16 +375,17 @@ func TestDivideRestartsStuckItemAfterLoss(t *testing.T) {
 
 func TestCloseKeepsDividedItemsUntilWorkReturns(t *testing.T) {
 	runGroupScene(t, 2, func(s *groupScene) {
-		closing := s.start(s.items, func(ctx context.Context, _ string, _ *client.Lock) error {
+		closing := s.start(s.items, func(ctx context.Context, item string, _ *client.Lock) error {
 			<-ctx.Done()
-			time.Sleep(time.Minute)
+			time.Sleep(map[string]time.Duration{"000": 10 * time.Second, "001": time.Minute}[item])
 			return nil
 		})
 		s.wantEven(4*time.Second, 1, 2)
 		closing.Close()
 		s.join(1)
-		s.wantEven(57*time.Second, 1, 0)
-		s.wantEven(2*time.Second, 1, 2)
+		s.wantEven(7*time.Second, 1, 0)
+		s.wantEven(50*time.Second, 2, 1)
+		s.wantEven(2*time.Second, 1, 1)
 		if err := <-closing.ended; !errors.Is(err, client.ErrClosed) {
 			s.Errorf("Divide = %v, want ErrClosed", err)
 		}

@@ -46,15 +46,12 @@ func TestLeaseInDoubtOutlastsOutage(t *testing.T) {
 		if err := lease.Err(); !errors.Is(err, client.ErrInDoubt) || lease.Remaining() != 0 {
 			s.Errorf("the lease has Err = %v and Remaining = %v, want it in doubt", err, lease.Remaining())
 		}
-		acquired := make(chan error, 1)
-		go func() {
-			_, err := lease.Acquire(s.Context(), "later")
-			acquired <- err
-		}()
-		time.Sleep(time.Second)
+		if _, err := lease.Acquire(s.Context(), "later"); !errors.Is(err, client.ErrInDoubt) {
+			s.Errorf("Acquire = %v, want ErrInDoubt", err)
+		}
 		s.startServer()
 		time.Sleep(time.Minute)
-		if err := errors.Join(lease.Err(), plain.Err(), <-acquired); err != nil {
+		if err := errors.Join(lease.Err(), plain.Err()); err != nil {
 			s.Errorf("after the outage: %v", err)
 		}
 		waitUntilFree(s.T, s.operator, "limited")
@@ -93,35 +90,55 @@ func TestLeaseInDoubtLearnsOfEveryBreak(t *testing.T) {
 	})
 }
 
+// TestLeaseInDoubtIsResolvedByIdentity starts the server from a copy of its data that is older than a lock, and gives
+// the lock's token to a successor. The copy either has both leases, or the successor also gets the lease's ID.
 func TestLeaseInDoubtIsResolvedByIdentity(t *testing.T) {
-	runOutageScene(t, func(s *outageScene) {
-		lockState(s.T, s.operator, "job") // the cluster gets its ID once it has a leader
-		s.stopServer()
-		backup := s.TempDir()
-		if err := os.CopyFS(backup, os.DirFS(s.dir)); err != nil {
-			s.Fatal(err)
-		}
-		s.startServer()
-		old := s.holdUnder(s.grant(s.holder), "job")
-		s.route.move("")
-		s.stopServer()
-		time.Sleep(time.Minute)
-		s.dir = backup
-		s.startServer()
-		successor := s.holdUnder(s.grant(s.operator), "job")
-		if successor.LeaseID() != old.LeaseID() || successor.Token() != old.Token() {
-			s.Fatalf("the successor has lease %d and token %d, want %d and %d", successor.LeaseID(), successor.Token(), old.LeaseID(), old.Token())
-		}
-		s.route.move(s.address)
-		if err := old.WaitHeld(s.Context()); err == nil || !strings.Contains(err.Error(), "old copy") {
-			s.Errorf("WaitHeld = %v, want a loss that names an old copy", err)
-		}
-		old.Release(s.Context())
-		time.Sleep(5 * time.Second)
-		if status, err := s.operator.Admin().Status(s.Context()); err != nil || status.Leases != 1 || successor.Err() != nil {
-			s.Errorf("leases = %d, %v, and the successor has Err = %v; want only its lease, with its lock", status.Leases, err, successor.Err())
-		}
-	})
+	for name, c := range map[string]struct{ copyHasLeases, revokes bool }{"same token": {true, false}, "same lease": {}, "revocation": {false, true}} {
+		runOutageScene(t, func(s *outageScene) {
+			lockState(s.T, s.operator, "job") // the cluster gets its ID once it has a leader
+			var mine, theirs *client.Lease
+			if c.copyHasLeases {
+				mine, theirs = s.grant(s.holder), s.grant(s.operator)
+			}
+			s.stopServer()
+			backup := s.TempDir()
+			if err := os.CopyFS(backup, os.DirFS(s.dir)); err != nil {
+				s.Fatal(err)
+			}
+			s.startServer()
+			if mine == nil {
+				mine = s.grant(s.holder)
+			}
+			old := s.holdUnder(mine, "job")
+			s.route.move("")
+			s.stopServer()
+			time.Sleep(time.Minute)
+			s.dir = backup
+			s.startServer()
+			time.Sleep(5 * time.Second)
+			if theirs == nil {
+				theirs = s.grant(s.operator)
+			}
+			successor := s.holdUnder(theirs, "job")
+			if (theirs.ID() == mine.ID()) == c.copyHasLeases || successor.Token() != old.Token() {
+				s.Fatalf("%s: the successor has lease %d and token %d, and the old lock %d and %d", name, theirs.ID(), successor.Token(), mine.ID(), old.Token())
+			}
+			s.route.move(s.address)
+			resolve := old.WaitHeld
+			if c.revokes {
+				resolve = mine.Revoke
+			}
+			if err := resolve(s.Context()); err == nil || !strings.Contains(err.Error(), "old copy") {
+				s.Errorf("%s: error = %v, want a loss that names an old copy", name, err)
+			}
+			old.Release(s.Context())
+			time.Sleep(5 * time.Second)
+			status, err := s.operator.Admin().Status(s.Context())
+			if err != nil || (status.Leases == 2) != c.copyHasLeases || successor.Err() != nil {
+				s.Errorf("%s: leases = %d, %v, and the successor has Err = %v; want no new lease, and its lock held", name, status.Leases, err, successor.Err())
+			}
+		})
+	}
 }
 
 func TestGrantRejectsOptionsOfImplicitLeases(t *testing.T) {
