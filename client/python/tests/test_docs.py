@@ -64,13 +64,14 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
     assert response.status_code == 428 and b"no Distlock-Resource header" in response.content
 
 
+@pytest.mark.parametrize("number", (signal.SIGINT, signal.SIGTERM))
 @pytest.mark.parametrize("program", programs("docs/divide.md"), ids=("threads", "asyncio"))
-def test_divide_hands_over_after_ctrl_c(program: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_divide_hands_over_after_a_signal(program: str, number: int, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DISTLOCK_ENDPOINTS", distlock_server)
     program = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)\n" + program.replace(", work)", ", work, settle=0)")
     with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as running:
         assert running.stdout and "working on" in running.stdout.readline()
-        running.send_signal(signal.SIGINT)
+        running.send_signal(number)
         running.stdout.read()
     with distlock.Client(distlock_server) as client:
-        assert not list(client.list("outbox/"))
+        assert not list(client.list("tenants/"))
