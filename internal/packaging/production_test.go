@@ -119,12 +119,14 @@ func (n *network) healthyLeader() string {
 // scrapeAndBackUp requests the guide's Prometheus targets, and runs its cron line twice.
 func (n *network) scrapeAndBackUp() {
 	n.t.Helper()
-	targets := regexp.MustCompile(`lock\d\.example\.com:\d+`).FindAllString(documented(n.t, guide, "# prometheus.yml"), -1)
-	if len(targets) != len(members) {
-		n.t.Errorf("the targets are %q, want one for each member", targets)
+	config := documented(n.t, guide, "# prometheus.yml")
+	targets := regexp.MustCompile(`lock\d\.example\.com:\d+`).FindAllString(config, -1)
+	if len(targets) != len(members) || !strings.Contains(config, "scheme: https\n    tls_config: {ca_file: ca.crt}") {
+		n.t.Errorf("the configuration is\n%s\nwant a target for each member, over TLS", config)
 	}
 	for _, target := range targets {
-		n.sh("workstation", "curl -sSf http://"+target+`/metrics | grep -F 'distlock_group_last_success_timestamp_seconds{group="jobs/report"} '`)
+		n.sh("workstation", "curl -sSf --cacert pki/ca.crt https://"+target+
+			`/metrics | grep -F 'distlock_group_last_success_timestamp_seconds{group="jobs/report"} '`)
 	}
 	line := strings.SplitN(documented(n.t, guide, "cluster backup"), " ", 6)[5]
 	for range 2 {
