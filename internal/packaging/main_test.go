@@ -56,7 +56,7 @@ func buildAll(dir string) error {
 // pointing to /download.
 func documented(t *testing.T, page, marker string) string {
 	t.Helper()
-	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
+	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml|crontab)\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
 		if strings.Contains(block[1], marker) {
 			return strings.ReplaceAll(block[1], homepage+"/releases/latest/download", "file:///download")
 		}

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
 )
@@ -110,8 +109,12 @@ func (d *directory) touch() error {
 	if err := d.check(); err != nil {
 		return err
 	}
-	now := time.Now()
-	if err := os.Chtimes(d.lock.Name(), now, now); err != nil {
+	info, err := d.lock.Stat()
+	if err != nil {
+		return err
+	}
+	// This updates the file's times. Unlike Chtimes, it works on a file that an earlier user ID owns.
+	if err := d.lock.Truncate(info.Size()); err != nil {
 		return err
 	}
 	return d.lock.Sync()
