@@ -216,7 +216,8 @@ func TestAlteredKeyColumnRefusesWrites(t *testing.T) {
 		f.expectUndone(conn, bypass+"ALTER TABLE $s.p "+change+write, "ok")
 	}
 	for change, row := range map[string]string{"RENAME tenant TO renamed": "(9, 1)", "DROP tenant CASCADE": "(9)", "ALTER tenant DROP NOT NULL": "(9, NULL)"} {
-		f.expectError(conn, admitBoth+"ALTER TABLE $s.p "+change+"; INSERT INTO $s.late VALUES "+row, "DL003", "no value in column tenant: call distlock_protect_rows")
+		f.expectError(conn, admitBoth+"ALTER TABLE $s.p "+change+"; INSERT INTO $s.late VALUES "+row,
+			"DL003", "no value in column tenant: call distlock_protect_rows")
 	}
 	f.expectUndone(conn, "ALTER TABLE $s.p ALTER tenant TYPE bigint"+write, "ok")
 	f.expectUndone(conn, "ALTER TABLE $s.p RENAME tenant TO renamed; SELECT $s.distlock_protect_rows('$s.p', 't/', 'renamed')"+write, "ok")
