@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import gc
+import random
 import socket
 import types
 from typing import Any, Awaitable, Callable, Iterator, List
@@ -13,7 +14,7 @@ import pytest
 from network import Link, Network
 
 import distlock
-from distlock import clock, hosts, renewer, servers, thread
+from distlock import backoff, clock, hosts, renewer, servers, thread
 from distlock.proto import v1_pb2 as pb
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -36,6 +37,7 @@ def net(monkeypatch: pytest.MonkeyPatch) -> Iterator[Network]:
     def lookup_thread(target: Callable[[], None], **_: Any) -> Any:
         return types.SimpleNamespace(start=lambda: net.call_later(net.lookup_time, target))
 
+    monkeypatch.setattr(backoff.rng, "random", random.Random(1).random)  # each test always gets the same pauses
     monkeypatch.setattr(thread, "_loop", net)
     monkeypatch.setattr(clock, "_lease_clock", net.time)
     monkeypatch.setattr(hosts, "_open", net.open)

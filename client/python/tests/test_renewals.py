@@ -5,13 +5,14 @@ The client's background loop is the test's own, so every run is the same.
 
 import asyncio
 import functools
+import random
 from typing import Any, Awaitable, Callable, Dict, List, Tuple
 
 import pytest
 from network import Clock
 
 import distlock
-from distlock import callbacks, clock, thread
+from distlock import backoff, callbacks, clock, thread
 from distlock.calls import FOREVER, Call
 from distlock.errors import TransientError
 from distlock.proto import v1_pb2 as pb
@@ -123,6 +124,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Any:
     loop = asyncio.SelectorEventLoop(world.clock)
     errors: List[Any] = []
     loop.set_exception_handler(lambda _, context: errors.append(context))
+    monkeypatch.setattr(backoff.rng, "random", random.Random(1).random)  # each test always gets the same pauses
     monkeypatch.setattr(loop, "time", lambda: world.clock.time)
     monkeypatch.setattr(thread, "_loop", loop)
     monkeypatch.setattr(callbacks.Runner, "add", lambda runner, function: (add(runner, function), runner.flush(60)))  # in no virtual time
