@@ -82,6 +82,7 @@ class Group:
 
         thread = threading.Thread(target=run, daemon=True)
         thread.start()
+        self.stack.callback(lambda: distlock.thread.run(client._core.close()))  # only a few open clients get a stream
         self.stack.callback(leave)
         return client, leave
 
@@ -212,7 +213,7 @@ def test_item_is_acquired_again_after_its_function_has_released_it(group):
 
 
 def test_end_of_event_loop_cancels_work_only_once(group):
-    saved = []
+    saved, client = [], distlock.AsyncClient(group.endpoint)
 
     async def main():
         async def work(item, lock):
@@ -224,12 +225,13 @@ def test_end_of_event_loop_cancels_work_only_once(group):
                 saved.append(item)
 
         started = asyncio.Event()
-        dividing = asyncio.create_task(distlock.AsyncClient(group.endpoint).divide(group.name, ["a"], work, settle=0))
+        dividing = asyncio.create_task(client.divide(group.name, ["a"], work, settle=0))
         await started.wait()
         return dividing
 
     asyncio.run(main())
     assert saved == ["a"] and not group.locks()
+    asyncio.run(client.close())
 
 
 def test_closed_item_is_queued_for(group):

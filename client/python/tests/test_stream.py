@@ -120,11 +120,8 @@ def test_queued_calls_move_to_a_new_stream(distlock_server: str, other: distlock
     async def program(endpoint: str) -> None:
         async with distlock.AsyncClient(endpoint) as client:
             waits = [asyncio.ensure_future(client.lock("queued", ttl=HOUR).acquire()) for _ in range(20)]
-            deadline = time.monotonic() + PATIENCE
-            while len(other.get("queued").waiters) < 20:
-                assert time.monotonic() < deadline
-                await client.lease(HOUR)  # opens the stream, as each renewal would if the proxy has refused an earlier one
-                await asyncio.sleep(0.05)
+            await client.lease(HOUR)  # opens the stream
+            await asyncio.to_thread(until, lambda: len(other.get("queued").waiters) == 20)
             for wait in waits:
                 wait.cancel()
 
