@@ -93,7 +93,7 @@ class StreamTest {
         waiter.result();
         pass(Duration.ofSeconds(2));
         request.connection().socket.close();
-        Operation renewal = eventually("keepAlive");
+        Operation renewal = renewalAfterLeaving(request.connection());
         assertEquals(List.of(3), renewal.body().integers("leaseIds"));
         assertEquals("c1", renewal.connection().headers.get("distlock-cluster"));
     }
@@ -172,7 +172,7 @@ class StreamTest {
         silent.silent = true;
         silent.send(RECALL);
         assertSame(silent, server.next("keepAlive").connection());
-        assertNotSame(silent, server.next("keepAlive").connection());
+        assertEquals(List.of(3), renewalAfterLeaving(silent).body().integers("leaseIds"));
     }
 
     @Test
@@ -339,6 +339,12 @@ class StreamTest {
                 return operation;
             }
         }
+    }
+
+    /** Skips the renewals on a stream. One may be caused by its opening, which the client handles on another thread. */
+    private Operation renewalAfterLeaving(Connection stream) throws InterruptedException {
+        Operation renewal = eventually("keepAlive");
+        return renewal.connection().equals(stream) ? renewalAfterLeaving(stream) : renewal;
     }
 
     private Held hold(Distlock client) throws Exception {
