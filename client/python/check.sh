@@ -25,7 +25,7 @@ suite() {
 	name=$1 without=$2
 	test -n "${FULL:-}" || without=$without,silence
 	shift 2
-	(cd ../conformance && "$tools/conformance" -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
+	(cd ../conformance && "$tools/conformance" -test.timeout 10m -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"
 }
 (cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)

@@ -204,9 +204,9 @@ def test_item_is_acquired_again_after_its_function_has_released_it(group):
 
     def work(item, lock, _):
         tokens.add(lock.token)
-        lock.release()
         if len(tokens) == 2:
             stop.set()
+        lock.release()
 
     group.operator.divide(group.name, ["a"], work, settle=0, stop=stop)
     assert len(tokens) >= 2

@@ -55,6 +55,54 @@ with distlock.Client(sys.argv[1]) as own, own.lock("inherited", wait=20):
     assert run(program, distlock_server, first) == "1 []\n"
 
 
+def test_forked_child_cannot_use_the_parents_client(distlock_server: str) -> None:
+    """Its calls raise ClosedError instead of waiting for threads that do not exist."""
+    program = """
+lock, lease = client.lock("parents").acquire(), client.lease()
+if not os.fork():
+    for call in (
+        lambda: client.get("parents"),
+        lambda: client.lock("childs", wait=0).acquire(),
+        lock.release,
+        client.lease,
+        lease.check,
+        lambda: client.force_release("parents"),
+        lambda: next(iter(client.observe("parents"))),
+        lambda: next(iter(client.watch("parents"))),
+    ):
+        try:
+            call()
+        except distlock.ClosedError:
+            print("closed", flush=True)
+    os._exit(0)
+os.wait()
+print(len(client.get("parents").holders))
+"""
+    assert run(program, distlock_server) == 8 * "closed\n" + "1\n"
+
+
+@pytest.mark.parametrize("support, parent, original", (("0", "client.get('a')", "works"), ("0", "old.list_locks()", "refused"), ("1", "old.list_locks()", "works")))
+def test_only_the_original_classes_need_grpc_fork_support(support: str, parent: str, original: str, distlock_server: str) -> None:
+    """grpcio's own fork handlers can deadlock, so the fork is simulated where they would run."""
+    program = f"""
+old = distlock.Distlock("127.0.0.1", int(sys.argv[1].rpartition(":")[2]))
+{parent}
+if {support}:
+    distlock.original._forked()
+elif os.fork():
+    os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
+print(distlock.Client(sys.argv[1]).get("forked").name)
+try:
+    old.list_locks()
+    print("works")
+except distlock.DistlockError as e:
+    print("refused" if "spawn or forkserver" in str(e) else e)
+sys.stdout.flush()
+os._exit(0)
+"""
+    assert run(program, distlock_server, f"import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '{support}'") == f"forked\n{original}\n"
+
+
 def test_greenlet_forks_during_the_first_call(distlock_server: str) -> None:
     program = """
 sys.stderr = open(os.devnull, "w")  # gevent reports the threads that the child has inherited
