@@ -44,7 +44,7 @@ func (l *Lock) finish(ctx context.Context) error {
 		return ErrClosed
 	}
 	before := l.Err()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	ctx, cancel := finishContext(ctx)
 	defer cancel()
 	released := l.GiveBack(ctx)
 	for _, err := range []error{before, released} {

@@ -57,6 +57,16 @@ class Acquisition(Generic[HoldT]):
         self._task: Optional["asyncio.Task[Any]"] = None
         self._helpers: List[Callable[[], object]] = []  # each cancels a timer or task that _prepare started
 
+    async def acquire_async(self) -> HoldT:
+        """Acquires the locks for a task of any event loop. If that is canceled, nothing stays acquired."""
+        try:
+            held = await Job(self.begin).wait_async()
+        except asyncio.CancelledError:
+            self.give_up()
+            raise
+        self.claim()
+        return held
+
     def begin(self, job: Job[HoldT]) -> None:
         """Acquires the locks for a job, however long it takes."""
         if job.cancelled:

@@ -16,7 +16,7 @@ from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .proto import v1_pb2 as pb
 from .release import begin_work, discard, give_back, release, release_job, revoke
-from .thread import Job, loop, run_async
+from .thread import loop, run_async
 from .watch import observe, watch
 
 T = TypeVar("T")
@@ -100,14 +100,7 @@ class AsyncLockRequest:
 
     async def acquire(self) -> AsyncHeldLock:
         """Waits for the locks and acquires them. If the task is canceled, nothing stays acquired."""
-        acquiring = Acquisition(self._core, self._wanted, self._lease, AsyncHeldLock)
-        try:
-            held = await Job(acquiring.begin).wait_async()
-        except asyncio.CancelledError:
-            acquiring.give_up()
-            raise
-        acquiring.claim()
-        return held
+        return await Acquisition(self._core, self._wanted, self._lease, AsyncHeldLock).acquire_async()
 
     def cancelling(self) -> "AsyncLockRequest":
         """Cancels the async with block if the lock is lost or the client is closed.

@@ -7,10 +7,10 @@
 """
 
 import asyncio
-import random
 from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
 
 from .acquisition import Acquisition
+from .backoff import jitter
 from .callbacks import notify
 from .clock import monotonic
 from .core import PAGE, Core
@@ -20,7 +20,7 @@ from .holds import Hold, Wanted, state_of
 from .leases import HoldState, LeaseState
 from .proto import v1_pb2 as pb
 from .release import begin_work, give_back, revoke
-from .thread import Job, spawn
+from .thread import spawn
 from .watch import watch
 
 # Times are in seconds.
@@ -48,10 +48,6 @@ class Settings(NamedTuple):
     on_error: Callable[[str, BaseException], object]
     new_hold: Callable[[Core, HoldState, pb.Hold], Hold]
     start: Callable[[str, Any, Outcome], Callable[[], object]]  # calls the function elsewhere, and returns how to stop it
-
-
-def _jitter(seconds: float) -> float:
-    return random.uniform(seconds / 2, seconds)
 
 
 class Worker:
@@ -104,14 +100,7 @@ class Worker:
     async def acquire(self, lease: LeaseState, name: str, wait: Optional[float]) -> Hold:
         """Acquires a lock under a lease."""
         request = pb.AcquireRequest(names=[name], mode=pb.MODE_EXCLUSIVE, hold_limits=True)
-        acquiring = Acquisition(self.core, Wanted(request, None, wait, None, None), lease, self.settings.new_hold)
-        try:
-            held = await Job(acquiring.begin).wait_async()
-        except asyncio.CancelledError:
-            acquiring.give_up()
-            raise
-        acquiring.claim()
-        return held
+        return await Acquisition(self.core, Wanted(request, None, wait, None, None), lease, self.settings.new_hold).acquire_async()
 
     async def _run(self) -> None:
         """Joins the group, and does so again after each loss of the lease."""
@@ -128,7 +117,7 @@ class Worker:
             raise error
         if isinstance(error, ExhaustedError):  # the client itself warns of an outage
             self.report("", error)
-        await asyncio.sleep(_jitter(REJOIN_PAUSE))
+        await asyncio.sleep(jitter(REJOIN_PAUSE))
 
     async def _serve(self, lease: LeaseState) -> None:
         """Works under one lease until that is lost. Its claims end in the background."""
@@ -179,7 +168,7 @@ class Worker:
         while True:
             reading = spawn(self.tasks, self._list_and_watch())
             try:
-                await asyncio.wait({reading}, timeout=_jitter(RELIST_INTERVAL))
+                await asyncio.wait({reading}, timeout=jitter(RELIST_INTERVAL))
                 if reading.done():
                     reading.result()
             except DistlockError as e:
@@ -274,7 +263,7 @@ class Claim:
             if isinstance(e, (*REFUSALS, ExhaustedError)):
                 self._worker.report(self._item, e)
                 pause = self._worker.settings.refresh if isinstance(e, ExhaustedError) else LAST_RESTART_PAUSE
-            await asyncio.sleep(_jitter(pause))
+            await asyncio.sleep(jitter(pause))
             return
         self._interrupt = lambda: None
         try:
