@@ -22,6 +22,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
+	"github.com/distlock/distlock/internal/test/kit/tune"
 )
 
 var (
@@ -52,6 +53,7 @@ func TestMain(m *testing.M) {
 	if !chosen {
 		flag.Set("test.parallel", "12") // the scenarios mostly sleep
 	}
+	tune.UseMemory()
 	os.Exit(m.Run())
 }
 

@@ -17,11 +17,15 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/kit/tune"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	tune.UseMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // rig is a member in a synctest bubble: a log, a store and a history.
 type rig struct {

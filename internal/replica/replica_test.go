@@ -27,6 +27,7 @@ import (
 	"github.com/distlock/distlock/internal/replica/logstore"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/tune"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -35,6 +36,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(unansweredEnv) != "" {
 		os.Exit(m.Run())
 	}
+	tune.UseMemory()
 	goleak.VerifyTestMain(m)
 }
 

@@ -4,6 +4,11 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/distlock/distlock/internal/test/kit/tune"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	tune.UseMemory()
+	goleak.VerifyTestMain(m)
+}

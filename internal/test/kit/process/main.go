@@ -6,6 +6,7 @@
 package process
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -29,6 +30,10 @@ var ports *porttest.Range
 type Suite struct {
 	Ports *porttest.Range
 	Tags  []string // build tags of the binary under test
+
+	// TestsPerCPU is how many tests run at once; the default is 3. They often wait, but each starts
+	// several processes, so too many would starve other suites.
+	TestsPerCPU int
 
 	// Children lists the programs that the test binary can also run as, by the environment
 	// variable that selects them.
@@ -68,8 +73,7 @@ func runTests(m *testing.M, suite Suite) int {
 	}
 	flag.Parse()
 	if parallel := flag.Lookup("test.parallel"); parallel.Value.String() == parallel.DefValue {
-		// These tests often wait, but each starts several processes. More at once would starve other suites.
-		parallel.Value.Set(strconv.Itoa(3 * runtime.GOMAXPROCS(0)))
+		parallel.Value.Set(strconv.Itoa(cmp.Or(suite.TestsPerCPU, 3) * runtime.GOMAXPROCS(0)))
 	}
 	return m.Run()
 }

@@ -26,10 +26,14 @@ import (
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/tune"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	tune.UseMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // waitTimeout is how long a test waits for an expected event, in bubble time.
 const waitTimeout = time.Minute

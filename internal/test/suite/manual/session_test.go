@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/tune"
 )
 
 // session is a directory, a loopback address and the terminals that use them.
@@ -101,12 +103,7 @@ func (d *document) step(t *testing.T, term *terminal, s step) {
 // sessionDir returns a temporary directory. It prefers memory if enough is free, because a disk
 // can stall for seconds.
 func sessionDir(t *testing.T) string {
-	const memory = "/dev/shm"
-	var free syscall.Statfs_t
-	if err := syscall.Statfs(memory, &free); err != nil || free.Bavail*uint64(free.Bsize) < 2<<30 {
-		return t.TempDir()
-	}
-	dir, err := os.MkdirTemp(memory, "distlock-docs")
+	dir, err := os.MkdirTemp(tune.MemoryDir(), "distlock-docs")
 	if err != nil {
 		t.Fatal(err)
 	}

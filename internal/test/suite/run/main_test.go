@@ -19,6 +19,7 @@ func TestMain(m *testing.M) {
 		counterEnv: func([]string) error { return counter() },
 		rootEnv:    func(args []string) error { return becomeRoot(args[0]) },
 	}}
+	suite.TestsPerCPU = 7 // the long tests wait for a lease to expire
 	if portable {
 		suite.Tags = []string{"portable"}
 	}

@@ -14,7 +14,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -33,7 +32,6 @@ var (
 )
 
 func TestOverlappingFaults(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, and each collection shrinks stacks that grow again
 	failed := 0
 	for seed := range explore.Seeds(t, 3) {
 		report := play(t, seed)

@@ -1,0 +1,14 @@
+//go:build unix
+
+package main
+
+import (
+	"testing"
+
+	"github.com/distlock/distlock/internal/test/kit/tune"
+)
+
+func TestMain(m *testing.M) {
+	tune.UseMemory()
+	m.Run()
+}
