@@ -2,7 +2,7 @@
 #
 #   migrate          applies the pending migrations
 #   first_migration  creates the table payments, and runs fence.sql, which installs the fence and protects the table
-#   next_migration   runs backfill.sql, and makes the column amount NOT NULL with a generated migration
+#   next_migration   fills the column amount, and makes it NOT NULL with a generated migration
 
 # Builds a fresh database from the migrations, and writes to it without a pass.
 test_database() {
