@@ -23,19 +23,12 @@ if grep deprecated "$tools/build.log"; then exit 1; fi
 # Run the conformance suite for threads and asyncio. Parallelism is low because Python starts slowly.
 suite() {
 	name=$1 without=$2
-	test -n "${FULL:-}" || without=$without,silence
 	shift 2
 	(cd ../conformance && "$tools/conformance" -test.timeout 10m -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"
 }
 (cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)
-(
-	export PYTHONPATH="$PWD/src"
-	/usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests
-	test -n "${FULL:-}" || exit 0
-	suite threads-debian cancel /usr/bin/python3 "$PWD/tests/program.py"
-	suite asyncio-debian fork /usr/bin/python3 "$PWD/tests/program_async.py"
-) &
+PYTHONPATH="$PWD/src" /usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests &
 debian=$!
 trap wait EXIT
 test -d "$tools/current" || python3 -m venv --without-pip "$tools/current"
@@ -45,13 +38,21 @@ pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet
 (
 	"$tools/build/bin/ruff" check -q --no-cache src tests
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
-	suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"
-	suite asyncio fork "$tools/current/bin/python" "$PWD/tests/program_async.py"
-	test -n "${FULL:-}" || exit 0
-	suite threads-unary cancel "$tools/current/bin/python" "$PWD/tests/program.py" --unary
-	suite asyncio-unary fork "$tools/current/bin/python" "$PWD/tests/program_async.py" --unary
+	test -z "${FULL:-}" || exit 0
+	suite threads cancel,silence "$tools/current/bin/python" "$PWD/tests/program.py"
+	suite asyncio fork,silence "$tools/current/bin/python" "$PWD/tests/program_async.py"
 ) &
 current=$!
 "$tools/current/bin/python" -m pytest -q -s -p no:cacheprovider tests
 wait $debian
 wait $current
+test -n "${FULL:-}" || exit 0
+
+# These run one at a time, because they include the scenarios about silence.
+suite threads cancel "$tools/current/bin/python" "$PWD/tests/program.py"
+suite asyncio fork "$tools/current/bin/python" "$PWD/tests/program_async.py"
+suite threads-unary cancel "$tools/current/bin/python" "$PWD/tests/program.py" --unary
+suite asyncio-unary fork "$tools/current/bin/python" "$PWD/tests/program_async.py" --unary
+export PYTHONPATH="$PWD/src"
+suite threads-debian cancel /usr/bin/python3 "$PWD/tests/program.py"
+suite asyncio-debian fork /usr/bin/python3 "$PWD/tests/program_async.py"
