@@ -282,6 +282,13 @@ async def test_dial_gets_half_the_timeout_after_silence(net: Network) -> None:
 
 
 @virtual
+async def test_silence_counts_from_a_switch(net: Network) -> None:
+    net.servers[A].is_down = net.servers[B].is_frozen = True
+    await connect(A, B, C).get("a")
+    assert net.servers[C].dials[0] - net.servers[B].dials[0] < 1.01
+
+
+@virtual
 async def test_dead_standby_is_rarely_dialed(net: Network) -> None:
     net.servers[C].is_down = True
     await connect(A, B, C).lock("a", ttl=TTL).acquire()

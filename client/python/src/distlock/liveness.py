@@ -25,6 +25,9 @@ class Liveness:
 
     def __enter__(self) -> None:
         self._waiting += 1
+        if self._timer and self._progress[0] is not self._endpoints.current.connection:
+            self._timer.cancel()  # otherwise the rest of this tick would not count as silence
+            self._timer = None
         if not self._timer:
             self._progress, self._quiet_ticks = self._observe(), 0
             self._schedule()
