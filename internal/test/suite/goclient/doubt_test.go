@@ -347,8 +347,8 @@ func TestElectResolvesDoubt(t *testing.T) {
 				if terms == 1 {
 					s.stopServer()
 					time.Sleep(time.Minute)
-					row.afterOutage(s)
 					wantDoubt(s.T, l)
+					row.afterOutage(s)
 				}
 				return nil
 			}, client.MaxDoubt(time.Hour))
