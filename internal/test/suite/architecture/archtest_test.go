@@ -189,7 +189,9 @@ func importViolations(pkgs []pkg) []string {
 	var found []string
 	for _, p := range pkgs {
 		dir := strings.TrimPrefix(p.ImportPath, module+"/")
-		if strings.HasPrefix(dir, "internal/test/") {
+		top, _, _ := strings.Cut(dir, "/")
+		isExample := !slices.Contains(topLevelEntries, top) // the README and the tour have readers save programs there
+		if isExample || strings.HasPrefix(dir, "internal/test/") {
 			continue
 		}
 		code, ok := allowedImports[dir]
@@ -225,6 +227,12 @@ func TestImportsAreAllowed(t *testing.T) {
 	}
 	for _, b := range importViolations(pkgs) {
 		t.Error(b)
+	}
+}
+
+func TestProgramFromReadmeIsAllowed(t *testing.T) {
+	if got := importViolations([]pkg{{ImportPath: module + "/report", Imports: []string{module + "/client"}}}); len(got) != 0 {
+		t.Errorf("violations = %q, want none", got)
 	}
 }
 
