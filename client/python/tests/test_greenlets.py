@@ -16,7 +16,7 @@ import distlock
 client = distlock.Client(sys.argv[1])
 """
 HOLDS = """
-with client.lock("greenlets", ttl=1) as lock:
+with client, client.lock("greenlets", ttl=1) as lock:
     result(spawn(lambda: [sleep(0.1) for _ in range(15)]))  # longer than the TTL
     lock.check()
     try:

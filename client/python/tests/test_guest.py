@@ -81,16 +81,21 @@ print(len(client.get("parents").holders))
     assert run(program, distlock_server) == 8 * "closed\n" + "1\n"
 
 
-@pytest.mark.parametrize("support, parent, original", (("0", "client.get('a')", "works"), ("0", "old.list_locks()", "refused"), ("1", "old.list_locks()", "works")))
-def test_only_the_original_classes_need_grpc_fork_support(support: str, parent: str, original: str, distlock_server: str) -> None:
-    """grpcio's own fork handlers can deadlock, so the fork is simulated where they would run."""
+@pytest.mark.parametrize("parent", ("client.get('a')", "old.list_locks()"))
+@pytest.mark.parametrize("support", ("1", "0", ""))
+def test_only_the_original_classes_need_grpc_fork_support(support: str, parent: str, distlock_server: str) -> None:
+    """grpcio's own fork handlers can deadlock, so the fork is simulated unless they are turned off."""
+    setting = f"os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '{support}'" if support else "os.environ.pop('GRPC_ENABLE_FORK_SUPPORT', None)"
     program = f"""
 old = distlock.Distlock("127.0.0.1", int(sys.argv[1].rpartition(":")[2]))
 {parent}
-if {support}:
+if "{support}" != "0":
     distlock.original._forked()
+    old = copy.deepcopy(old)  # as in a child, it has no connection yet
 elif os.fork():
-    os._exit(os.waitstatus_to_exitcode(os.wait()[1]))
+    os.wait()
+    {parent}
+    sys.exit()
 print(distlock.Client(sys.argv[1]).get("forked").name)
 try:
     old.list_locks()
@@ -100,7 +105,8 @@ except distlock.DistlockError as e:
 sys.stdout.flush()
 os._exit(0)
 """
-    assert run(program, distlock_server, f"import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '{support}'") == f"forked\n{original}\n"
+    is_refused = parent.startswith("old") and support != "1"
+    assert run(program, distlock_server, f"import copy, os; {setting}") == ("forked\nrefused\n" if is_refused else "forked\nworks\n")
 
 
 def test_greenlet_forks_during_the_first_call(distlock_server: str) -> None:
