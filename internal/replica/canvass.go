@@ -15,7 +15,8 @@ type canvass struct {
 	term    uint64    // of its latest candidacy
 	pending int       // unanswered vote requests in that term
 	closed  bool      // a voter has rejected it in that term, or raft no longer counts the votes
-	votedAt time.Time // when it voted for another candidate; zero once a leader has called
+	votedIn uint64    // the term in which it last voted for another candidate
+	votedAt time.Time // zero once a leader has called
 }
 
 // begin and end enclose a vote request.
@@ -53,16 +54,16 @@ func (c *canvass) isOpen(term uint64) bool {
 	return term == c.term && c.pending > 0 && !c.closed
 }
 
-func (c *canvass) setVoted(at time.Time) {
+func (c *canvass) setVoted(term uint64, at time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.votedAt = at
+	c.votedIn, c.votedAt = term, at
 }
 
-func (c *canvass) votedWithin(d time.Duration) bool {
+func (c *canvass) votedWithin(term uint64, d time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.votedAt.IsZero() && time.Since(c.votedAt) < d
+	return term == c.votedIn && !c.votedAt.IsZero() && time.Since(c.votedAt) < d
 }
 
 // awaitsVotes reports whether this node is a candidate that only needs more time. After a rejection it
@@ -71,7 +72,7 @@ func (c *core) awaitsVotes() bool { return c.isCandidate() && c.canvass.isOpen(c
 
 // inElection reports whether an election is under way that another candidate would only interrupt.
 func (c *core) inElection() bool {
-	return c.awaitsVotes() || c.canvass.votedWithin(c.cfg.ElectionTimeout)
+	return c.awaitsVotes() || c.canvass.votedWithin(c.raft.CurrentTerm(), c.cfg.ElectionTimeout)
 }
 
 // RequestVote implements raft.Transport. It keeps calling an unreachable voter while this node awaits

@@ -109,10 +109,11 @@ func (e *elector) forgetLeader(term uint64) bool {
 func (e *elector) replaceLeader() {
 	timeout := e.cfg.ElectionTimeout
 	began := time.Now()
-	term, termBegan := e.raft.CurrentTerm(), began
+	term, turnsBegan := e.raft.CurrentTerm(), began
 	for e.isLeaderless() {
-		if now := e.raft.CurrentTerm(); now != term {
-			term, termBegan = now, time.Now()
+		// The turns begin when an election ends. After a long one, it would otherwise be everybody's turn.
+		if now := e.raft.CurrentTerm(); now != term || e.inElection() {
+			term, turnsBegan = now, time.Now()
 		}
 		if time.Since(began) > timeout {
 			e.lost = "" // it may be back, and needed for a majority
@@ -121,9 +122,9 @@ func (e *elector) replaceLeader() {
 		case e.awaitsVotes():
 			e.extendCandidacy()
 		case !e.inElection():
-			e.campaign(term, time.Since(termBegan))
+			e.campaign(term, time.Since(turnsBegan))
 		}
-		pause := min(max(time.Since(termBegan)/4, timeout/50), timeout/4)
+		pause := min(max(time.Since(turnsBegan)/4, timeout/50), timeout/4)
 		if !e.life.sleep(pause) {
 			return
 		}

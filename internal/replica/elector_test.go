@@ -83,6 +83,27 @@ func TestFollowersHaveDistinctRanks(t *testing.T) {
 	})
 }
 
+// TestVoteIsProtectedOnlyInItsTerm checks that a member does not reject pre-votes for the sake of an
+// election that a later term has ended.
+func TestVoteIsProtectedOnlyInItsTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		followers := s.others(s.leader())
+		voter, candidate := s.nodes[followers[0]], s.nodes[followers[1]]
+		s.isolate(voter.nodeID, true)
+		request := &raft.RequestVoteRequest{RPCHeader: candidate.rpcHeader(), Term: s.term() + 1, LeadershipTransfer: true}
+		request.LastLogIndex, request.LastLogTerm = voter.lastEntry()
+		voter.transport.inbox.vote(raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)})
+		if !voter.inElection() {
+			t.Error("the member does not protect the election in which it has just voted")
+		}
+		eventually(t, "a later term", func() bool { return voter.elector.forgetLeader(request.Term+1) && voter.raft.CurrentTerm() > request.Term })
+		if voter.inElection() {
+			t.Error("the member still protects the election of an earlier term")
+		}
+	})
+}
+
 // TestElectionsUnderLatency counts elections under a healthy leader, and measures failover from
 // a silent one, for several round-trip times and election timeouts. There must be no spurious
 // elections when the timeout is ten times the round trip, as the manual advises.

@@ -42,7 +42,7 @@ func (in *inbox) handle(rpc raft.RPC) {
 	case *raft.AppendEntriesRequest:
 		limitCommit(request) // the leader may run a build that does not
 		if request.Term >= in.node.disk.Term() {
-			in.node.canvass.setVoted(time.Time{})
+			in.node.canvass.setVoted(request.Term, time.Time{})
 		}
 	case *raft.RequestPreVoteRequest:
 		if in.node.inElection() {
@@ -82,7 +82,7 @@ func (in *inbox) vote(rpc raft.RPC) {
 	select {
 	case r := <-response:
 		if vote, ok := r.Response.(*raft.RequestVoteResponse); ok && vote.Granted {
-			in.node.canvass.setVoted(time.Now())
+			in.node.canvass.setVoted(vote.Term, time.Now())
 		}
 		rpc.RespChan <- r
 	case <-in.closing:

@@ -436,28 +436,36 @@ func TestTransferPrefersWorkingDisk(t *testing.T) {
 	}
 }
 
-// TestRenewalsResumeAfterLostTransfer makes the target's disk hang in the middle of its election, which the
-// previous leader then wins.
+// TestRenewalsResumeAfterLostTransfer makes the target's disk hang in the middle of its election. The others
+// wait for it for an election timeout, and then take turns. Raft's random timer may interfere, hence the median.
 func TestRenewalsResumeAfterLostTransfer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newDiskScene(t, 3)
-		transferFrom, target := s.nodes["n1"], s.nodes["n2"] // n1 has the first turn in an election
-		if _, err := s.leader().TransferLeadership("n1"); err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, "n1 leads", func() bool { return s.serving() == transferFrom })
-		renewals := s.renewals()
-		s.disks["n2"].Set(30 * time.Millisecond)
-		go func() {
-			eventually(t, "the target is a candidate", target.isCandidate)
-			s.disks["n2"].Set(hangs)
-		}()
-		if got, _ := transferFrom.TransferLeadership("n2"); got == "n2" {
-			t.Error("a member became the leader although its disk hangs")
-		}
-		time.Sleep(time.Second)
-		wantPauseBelow(t, "renewals", renewals, 2*time.Second)
-	})
+	pauses := make([]time.Duration, 5)
+	for i := range pauses {
+		synctest.Test(t, func(t *testing.T) {
+			s := newDiskScene(t, 3)
+			transferFrom, target := s.nodes["n1"], s.nodes["n2"] // n1 has the first turn in an election
+			if _, err := s.leader().TransferLeadership("n1"); err != nil {
+				t.Fatal(err)
+			}
+			eventually(t, "n1 leads", func() bool { return s.serving() == transferFrom })
+			renewals := s.renewals()
+			s.disks["n2"].Set(30 * time.Millisecond)
+			go func() {
+				eventually(t, "the target is a candidate", target.isCandidate)
+				s.disks["n2"].Set(hangs)
+			}()
+			if got, _ := transferFrom.TransferLeadership("n2"); got == "n2" {
+				t.Error("a member became the leader although its disk hangs")
+			}
+			time.Sleep(time.Second)
+			wantPauseBelow(t, "renewals", renewals, renewalSlack)
+			pauses[i] = renewals.longestPause()
+		})
+	}
+	slices.Sort(pauses)
+	if limit := 1150 * time.Millisecond; pauses[len(pauses)/2] > limit {
+		t.Errorf("renewals paused for %v, want a median of at most %v", pauses, limit)
+	}
 }
 
 // TestHungMembersReportNoLeader checks members that cannot even hold an election.
