@@ -160,6 +160,59 @@ def test_changing_names_does_not_hide_a_loss(distlock_server: str, other: distlo
         assert lost.wait(PATIENCE) and lock.lost
 
 
+def test_async_callbacks_run_in_the_callers_loop(distlock_server: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def program() -> None:
+        loops: "asyncio.Queue[object]" = asyncio.Queue()
+
+        async def callback(_: object) -> None:
+            await loops.put(asyncio.get_running_loop())
+            raise ValueError("in the callback")
+
+        async with distlock.AsyncClient(distlock_server, on_warning=callback) as client:
+            await client.lock("awaited", at_most=3, on_recall=callback, on_lost=lambda lock: callback(lock)).acquire()
+            await client.recall("awaited", within=3600)
+            for _ in ("recall", "warning", "loss"):
+                assert await asyncio.wait_for(loops.get(), PATIENCE) is asyncio.get_running_loop()
+
+    asyncio.run(program())
+    assert caplog.text.count("ValueError: in the callback") == 3
+
+
+@pytest.mark.parametrize("loop", ("none", "closed"))
+def test_async_callback_runs_without_a_loop(loop: str, other: distlock.Client) -> None:
+    recalled = threading.Event()
+
+    async def callback(_: object) -> None:
+        recalled.set()
+
+    def request() -> Any:
+        return other.lock(f"awaited/{loop}", on_recall=callback)
+
+    async def request_in_loop() -> Any:
+        return request()
+
+    with request() if loop == "none" else asyncio.run(request_in_loop()):
+        other.recall(f"awaited/{loop}", within=3600)
+        assert recalled.wait(PATIENCE)
+
+
+def test_async_on_error_is_awaited(other: distlock.Client, finish: threading.Event) -> None:
+    reported = threading.Event()
+
+    async def on_error(item: str, error: BaseException) -> None:
+        reported.set()
+
+    def work(item: str, lock: distlock.HeldLock, stop: threading.Event) -> None:
+        raise ValueError(item)
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        dividing = pool.submit(other.divide, "awaited", ["a"], work, settle=0, on_error=on_error, stop=finish)
+        was_reported = reported.wait(PATIENCE)
+        finish.set()
+        dividing.result()
+    assert was_reported
+
+
 def test_callback_can_call_the_client(distlock_server: str, other: distlock.Client) -> None:
     with distlock.Client(distlock_server) as client:
         client.lock("yielding", ttl=3, on_recall=lambda lock: lock.release()).acquire()  # type: ignore[attr-defined]

@@ -2,11 +2,13 @@
 every renewal and deadline in the process.
 """
 
+import asyncio
+import inspect
 import logging
 import os
 import queue
 import threading
-from typing import Any, Callable, Optional
+from typing import Any, Awaitable, Callable, Optional
 
 from .thread import is_background
 
@@ -56,6 +58,37 @@ def _call(function: Callable[[], object]) -> None:
             logging.getLogger("distlock").exception("a callback failed")
         except BaseException:
             pass  # the log handler has failed too
+
+
+def awaiting(callback: Optional[Callable[..., object]]) -> Optional[Callable[..., None]]:
+    """Wraps a user callback, so that an `async def` runs too: in the caller's event loop if it has
+    one that is still open, and otherwise in the callback thread.
+    """
+    if callback is None:
+        return None
+    loop: Optional[asyncio.AbstractEventLoop]
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:
+        loop = None
+
+    def call(*args: object) -> None:
+        result = callback(*args)
+        if not inspect.iscoroutine(result):
+            return
+        if loop and not loop.is_closed():
+            asyncio.run_coroutine_threadsafe(_await(result), loop)
+        else:
+            asyncio.run(result)
+
+    return call
+
+
+async def _await(result: Awaitable[object]) -> None:
+    try:
+        await result
+    except Exception:
+        logging.getLogger("distlock").exception("a callback failed")
 
 
 def notify(callback: Optional[Callable[..., object]], *args: Any) -> None:

@@ -9,7 +9,7 @@ import time
 from typing import Any, Awaitable, Callable, Iterable, List, Optional, Union
 
 from . import validate
-from .callbacks import Runner
+from .callbacks import Runner, awaiting
 from .clock import monotonic
 from .core import Core
 from .division import ItemList
@@ -35,7 +35,7 @@ def checked_settings(group: str, ttl: float, owner: str, settle: float, refresh:
     if not validate.string("group", group) or "/items/" in group + "/":
         raise validate.invalid("group", f'must be a name without "/items/"; got {group!r}')
     ttl, refresh = validate.seconds("ttl", ttl, positive=True), validate.seconds("refresh", refresh, positive=True)
-    return Settings(group, ttl, validate.string("owner", owner), validate.seconds("settle", settle), refresh, on_error or log, new_hold, start)
+    return Settings(group, ttl, validate.string("owner", owner), validate.seconds("settle", settle), refresh, awaiting(on_error) or log, new_hold, start)
 
 
 def in_threads(work: Callable[[str, Any, threading.Event], object]) -> Start:

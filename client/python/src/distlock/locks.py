@@ -4,6 +4,7 @@ import logging
 from typing import Any, Callable, Dict, Generic, Optional, Type, TypeVar
 
 from . import environment, validate
+from .callbacks import awaiting
 from .core import Core
 from .credentials import TLS
 from .holds import Hold, Replace, Wanted
@@ -53,7 +54,7 @@ class LockSource(Generic[RequestT]):
         metadata    shown to other clients
         value       one entry in the metadata (see Client.observe)
         on_lost     called when the lock is lost; all callbacks run in one thread, so a slow one
-                    delays later callbacks, but no renewal
+                    delays later callbacks, but no renewal; an async def runs in the caller's event loop
         on_recall   called in the same way when the lock is recalled, and again when the
                     recall changes (see Hold.recall)
         replace     asks the current holder to hand the lock over, so that it is never free
@@ -85,7 +86,7 @@ class LockSource(Generic[RequestT]):
             request.hold_at_most.FromMicroseconds(round(validate.hold_time("at_most", at_most) * 1e6))
         if validate.seconds("at_least", at_least):
             request.hold_at_least.FromMicroseconds(round(at_least * 1e6))
-        return self._new_request(Wanted(request, ttl, wait, on_lost, on_recall, replace, wait_for_limit))
+        return self._new_request(Wanted(request, ttl, wait, awaiting(on_lost), awaiting(on_recall), replace, wait_for_limit))
 
     def _new_request(self, wanted: Wanted) -> RequestT:
         raise NotImplementedError
@@ -116,10 +117,10 @@ class BaseClient(LockSource[RequestT]):
         tls: Optional[TLS] = None,
         token_file: Optional[str] = None,
         timeout: float = 10,
-        on_warning: Optional[Callable[[LateRenewal], None]] = None,
+        on_warning: Optional[Callable[[LateRenewal], object]] = None,
         unary: bool = False,
     ) -> None:
-        self._core = Core(endpoints, owner, tls, token_file, timeout, on_warning, unary)
+        self._core = Core(endpoints, owner, tls, token_file, timeout, awaiting(on_warning), unary)
         if not endpoints:
             environment.warn_if_ignored()
 
