@@ -10,6 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This keeps tracers off the main thread, which Go parks instead of ending it with its goroutine.
+func init() { runtime.LockOSThread() }
+
 // waitFor returns the next status of a child.
 func waitFor(t *testing.T, pid int) (status syscall.WaitStatus) {
 	t.Helper()
