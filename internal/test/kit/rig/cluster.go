@@ -13,7 +13,7 @@ import (
 // Cluster is a three-member cluster.
 type Cluster []*Server
 
-// StartThree starts a cluster whose members serve metrics.
+// StartThree starts a cluster whose members serve metrics. Call it in a synctest bubble.
 func StartThree(t *testing.T, set ...func(*server.Config)) (all Cluster) {
 	members := map[string]string{"n1": memnet.Address(), "n2": memnet.Address(), "n3": memnet.Address()}
 	for id, address := range members {
@@ -27,6 +27,7 @@ func StartThree(t *testing.T, set ...func(*server.Config)) (all Cluster) {
 	for _, r := range all {
 		r.AwaitNewestLevel()
 	}
+	time.Sleep(200 * time.Millisecond) // a follower can take 100 ms more to learn the leader's address
 	return all
 }
 
