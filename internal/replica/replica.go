@@ -88,11 +88,12 @@ func (r *Replica) CloseWithin(d time.Duration) error {
 		r.waitUnlessStalled(idle, deadline)
 	}
 	r.peers.Stop()
+	shutdown := r.shutdownRaft() // now: a write that returns during the shutdown can leave its request unanswered
 	closed := make(chan struct{})
 	var err error
 	go func() { // outlives this call if the disk hangs, and finishes if the disk recovers
 		defer close(closed)
-		err = r.shutdownRaft().Error()
+		err = shutdown.Error()
 		<-idle
 		r.leader.close()
 		r.closePeers()
