@@ -54,7 +54,8 @@ class LockSource(Generic[RequestT]):
         metadata    shown to other clients
         value       one entry in the metadata (see Client.observe)
         on_lost     called when the lock is lost; all callbacks run in one thread, so a slow one
-                    delays later callbacks, but no renewal; an async def runs in the caller's event loop
+                    delays later callbacks, but no renewal; an async def instead becomes
+                    a task of the caller's event loop
         on_recall   called in the same way when the lock is recalled, and again when the
                     recall changes (see Hold.recall)
         replace     asks the current holder to hand the lock over, so that it is never free
