@@ -97,7 +97,9 @@ func TestVoteIsProtectedOnlyInItsTerm(t *testing.T) {
 		if !voter.inElection() {
 			t.Error("the member does not protect the election in which it has just voted")
 		}
-		eventually(t, "a later term", func() bool { return voter.elector.forgetLeader(request.Term+1) && voter.raft.CurrentTerm() > request.Term })
+		eventually(t, "a later term", func() bool {
+			return voter.elector.forgetLeader(request.Term+1) && voter.raft.CurrentTerm() > request.Term
+		})
 		if voter.inElection() {
 			t.Error("the member still protects the election of an earlier term")
 		}
