@@ -269,7 +269,8 @@ func (p *page) goTo(view string) {
 func (p *page) waitFor(expression string) {
 	p.t.Helper()
 	eventually(p.t, expression, func() bool {
-		return get(p, chromedp.Evaluate[bool]("Boolean("+expression+")"))
+		// The expression throws while an element that it reads does not exist yet.
+		return get(p, chromedp.Evaluate[bool]("try { Boolean("+expression+") } catch { false }"))
 	})
 }
 

@@ -33,7 +33,8 @@ func startPausable(s *process.Server, t *testing.T, name, maxPause string, wrapp
 	t.Helper()
 	j := &pausableJob{T: t, dir: t.TempDir()}
 	args := append([]string{"run", name, "--ttl", "10s", "--max-pause", maxPause, "--"}, wrapper...)
-	j.cmd = s.UntimedCommand(append(args, "sh", "-c", `cd "$0"; echo $$ >pid; until test -e finish; do sleep 0.1; done; >finished`, j.dir)...)
+	// For a foreground command, dash uses vfork, during which the portable code cannot pause it.
+	j.cmd = s.UntimedCommand(append(args, "sh", "-c", `cd "$0"; echo $$ >pid; until test -e finish; do sleep 0.1 & wait; done; >finished`, j.dir)...)
 	j.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	stderr, err := j.cmd.StderrPipe()
 	if err != nil {
