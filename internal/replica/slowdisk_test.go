@@ -458,7 +458,7 @@ func TestRenewalsResumeAfterLostTransfer(t *testing.T) {
 				t.Error("a member became the leader although its disk hangs")
 			}
 			time.Sleep(time.Second)
-			wantPauseBelow(t, "renewals", renewals, renewalSlack)
+			wantPauseBelow(t, "renewals", renewals, 2*time.Second)
 			pauses[i] = renewals.longestPause()
 		})
 	}
