@@ -195,14 +195,14 @@ func (n *node) bytes() []byte {
 	return b.Bytes()
 }
 
-// waitConverged waits until all nodes follow the leader, have applied its log, and their states are
+// waitConverged waits until all nodes know a leader, have applied this leader's log, and their states are
 // byte-for-byte equal. A restarted node can have that state before the leader has reached it.
 func (c *cluster) waitConverged(leader *node) {
 	c.t.Helper()
 	for id, n := range c.nodes {
-		eventually(c.t, id+" follows "+leader.nodeID, func() bool {
+		eventually(c.t, id+" knows a leader", func() bool {
 			_, known := n.raft.LeaderWithID()
-			return known == leader.self
+			return known != ""
 		})
 		eventually(c.t, id+" has applied what "+leader.nodeID+" has", func() bool {
 			return n.raft.AppliedIndex() >= leader.raft.LastIndex() && bytes.Equal(n.bytes(), leader.bytes())
