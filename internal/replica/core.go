@@ -126,12 +126,19 @@ func (c *core) waitUnless(stalled <-chan struct{}, request func() raft.Future) e
 		return err
 	case <-stalled:
 		return errStalled
-	case <-c.life.stopping:
-	}
-	if c.disk.Over() {
+	case <-c.disk.RaftExited():
 		return raft.ErrRaftShutdown
 	}
-	return <-answer
+}
+
+// shutDownRaftAfterExit releases the callers that wait for room in raft's queue if its goroutine exits.
+// It returns at the latest when the node is closed.
+func (c *core) shutDownRaftAfterExit() {
+	select {
+	case <-c.disk.RaftExited():
+		c.shutdownRaft()
+	case <-c.peers.Context().Done():
+	}
 }
 
 // queryOthers requests the state of all servers except this node, in parallel. Servers that do

@@ -31,11 +31,6 @@ type leadership struct {
 // watch notifies the manager of every change until the node stops.
 func (l *leadership) watch() {
 	defer close(l.changes)
-	defer func() {
-		if l.disk.Over() { // raft's loop has exited: release the goroutines that wait for it
-			l.shutdownRaft()
-		}
-	}()
 	var reported lease.Leadership
 	for {
 		known, _, changed := l.leader.watch()

@@ -240,6 +240,7 @@ func (r *Replica) startComponents(mode bootstrapMode) {
 		r.life.group.Go(r.bootstrap.run)
 	}
 	r.life.group.Go(r.leadership.watch)
+	r.life.group.Go(r.shutDownRaftAfterExit)
 	r.life.group.Go(r.proposer.reportOutcomes)
 	r.life.everySecond(r.compactor.compact)
 	r.life.everySecond(func() { r.dir.check() })

@@ -84,19 +84,21 @@ func forceCandidacy(n *node) {
 	n.transport.TimeoutNow(n.self, raft.ServerAddress(n.cfg.PeerAddress), &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
-// unansweredEnv is set in the subprocess that tests requests to which raft never responds. The
-// goroutines that wait for raft exit only with the process.
+// unansweredEnv is set in the subprocess that tests requests to which raft never responds, and names
+// the write that fails first. The goroutines that wait for raft exit only with the process.
 const unansweredEnv = "DISTLOCK_REPLICA_UNANSWERED"
 
 // TestLeaderWithUnwritableTerm makes raft's goroutine exit with requests still queued. All of
-// them must complete, and the node must stop.
+// them must complete, and the node must stop, also if another write has reported the failure before.
 func TestLeaderWithUnwritableTerm(t *testing.T) {
 	if os.Getenv(unansweredEnv) == "" {
 		timeout := flag.Lookup("test.timeout").Value.String() // the subprocess must not outlive this one's timeout
-		cmd := exec.Command(os.Args[0], "-test.run=^TestLeaderWithUnwritableTerm$", "-test.timeout="+timeout)
-		cmd.Env = append(os.Environ(), unansweredEnv+"=1", "TMPDIR="+t.TempDir())
-		if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte(unansweredEnv)) {
-			t.Errorf("%v\n%s", err, out)
+		for _, firstFailure := range []string{"vote", "other"} {
+			cmd := exec.Command(os.Args[0], "-test.run=^TestLeaderWithUnwritableTerm$", "-test.timeout="+timeout)
+			cmd.Env = append(os.Environ(), unansweredEnv+"="+firstFailure, "TMPDIR="+t.TempDir())
+			if out, err := cmd.CombinedOutput(); err != nil || !bytes.Contains(out, []byte(unansweredEnv)) {
+				t.Errorf("first failure %q: %v\n%s", firstFailure, err, out)
+			}
 		}
 		return
 	}
@@ -135,6 +137,10 @@ func TestLeaderWithUnwritableTerm(t *testing.T) {
 		go func() { noted <- l.levels.writeNote(note{}) }()
 		go func() { removed <- l.RemoveMember(c.others(l)[1]) }()
 		eventually(t, "raft's queue is full", func() bool { return len(l.proposer.queue) > 0 })
+		if os.Getenv(unansweredEnv) == "other" {
+			l.life.fail(syscall.EIO)
+			time.Sleep(100 * time.Millisecond)
+		}
 		close(disk.resume)
 
 		asking.Wait()

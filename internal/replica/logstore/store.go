@@ -76,7 +76,7 @@ type Store struct {
 	raft.LogStore
 	writeTimer
 	votes      votes
-	raftExited atomic.Bool // raft's goroutine exited because a vote could not be written
+	raftExited chan struct{}
 	wal        *wal.WAL
 	meta       metaStore
 	Snapshots  raft.SnapshotStore
@@ -111,7 +111,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		return nil, err
 	}
 	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, voteInBackground: cfg.VoteInBackground, wrapVote: cfg.WrapVote}
-	d.opened = time.Now()
+	d.opened, d.raftExited = time.Now(), make(chan struct{})
 	d.sizes.limit = int(cfg.TrailingEntries)
 	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot
 	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
@@ -275,8 +275,9 @@ func indexIsComplete(file string, offset, entries int64) (whole bool, err error)
 	return false, f.Sync()
 }
 
-// Over reports whether raft's goroutine has exited because of a failed write.
-func (d *Store) Over() bool { return d.raftExited.Load() }
+// RaftExited returns a channel that is closed when raft's goroutine exits because a vote could not be
+// written. The failure has been reported by then, and another write may have reported one long before.
+func (d *Store) RaftExited() <-chan struct{} { return d.raftExited }
 
 // Written returns roughly how many bytes were written since the last snapshot. Snapshotted
 // subtracts the bytes that a new snapshot covers.

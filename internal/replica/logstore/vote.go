@@ -131,8 +131,8 @@ func (d *Store) Set(key, candidate []byte) error {
 		return nil
 	}
 	if err := d.writeVote(); err != nil {
-		d.raftExited.Store(true) // set first, because the failure's observers check it
 		d.reportFailure("write the vote", err)
+		close(d.raftExited)
 		runtime.Goexit()
 	}
 	return nil
