@@ -135,11 +135,17 @@ func (m *membership) change(fn func() error) error {
 
 // putServer adds or updates a server, unless the configuration has changed since the one at index.
 func (m *membership) putServer(node peer.Endpoint, suffrage raft.ServerSuffrage, index uint64) error {
-	add := m.raft.AddNonvoter
-	if suffrage == raft.Voter {
-		add = m.raft.AddVoter
-	}
-	return m.wait(func() raft.Future { return add(node.ID, raft.ServerAddress(node.Address), index, changeTimeout) })
+	address := raft.ServerAddress(node.Address)
+	return m.wait(func() raft.Future {
+		if suffrage != raft.Voter {
+			return m.raft.AddNonvoter(node.ID, address, index, changeTimeout)
+		}
+		added := m.raft.AddVoter(node.ID, address, index, changeTimeout)
+		// Raft 1.7.3 sends the entry before it counts the new voter, and may miss its acknowledgment.
+		// Only another entry makes the voter send a new one.
+		m.raft.Barrier(changeTimeout)
+		return added
+	})
 }
 
 // add validates a request to add or move a node, and runs it as a change. node.ID may be just a name.

@@ -2,12 +2,14 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/hashicorp/raft"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -46,6 +48,46 @@ func TestChangeMustPreserveQuorum(t *testing.T) {
 		}
 		acquire(t, l.Replica, 2)
 		c.waitConverged(l)
+	})
+}
+
+// pausingSink delays raft's loop after it has sent new entries. Its metrics are the only hook at that point.
+type pausingSink struct{ metrics.BlackholeSink }
+
+func (*pausingSink) AddSampleWithLabels(key []string, _ float32, _ []metrics.Label) {
+	if slices.Contains(key, "dispatchLog") {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// TestPromotionSurvivesEarlyAcknowledgment lets a learner acknowledge its promotion before raft counts
+// it as a voter. The majority needs it, and the cluster is idle.
+func TestPromotionSurvivesEarlyAcknowledgment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		leader := s.leader()
+		others := s.others(leader)
+		s.kill(s.nodes[others[0]])
+		learner := s.start(Config{NodeID: "n4", PeerAddress: memnet.Address(), Join: true})
+		if _, err := leader.AddMember("n4", learner.cfg.PeerAddress, ""); err != nil {
+			t.Fatal(err)
+		}
+		s.waitConverged(leader)
+		time.Sleep(2 * time.Second)
+		s.disks[others[1]].Set(30 * time.Millisecond) // otherwise the previous voters would commit the entry meanwhile
+		metrics.NewGlobal(&metrics.Config{FilterDefault: true, TimerGranularity: time.Millisecond}, &pausingSink{})
+		defer metrics.NewGlobal(&metrics.Config{TimerGranularity: time.Millisecond}, &metrics.BlackholeSink{})
+
+		promoted := make(chan error, 1)
+		go func() { promoted <- leader.PromoteMember("n4") }()
+		select {
+		case err := <-promoted:
+			if err != nil {
+				t.Errorf("PromoteMember = %v", err)
+			}
+		case <-time.After(time.Second):
+			t.Error("the promotion has not been committed")
+		}
 	})
 }
 
