@@ -288,7 +288,8 @@ func TestPatienceEndsWithSlowness(t *testing.T) {
 	})
 }
 
-// TestSlowHandshakeGetsNoMoreTraffic imitates a restarted server that needs 4 s to reach a holder's handshake.
+// TestSlowHandshakeGetsNoMoreTraffic imitates a restarted server that needs almost a quarter of the TTL to
+// reach a holder's handshake. After that time, the client would dial again.
 func TestSlowHandshakeGetsNoMoreTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := clienttest.StartInBubble(t).Endpoint
@@ -297,7 +298,7 @@ func TestSlowHandshakeGetsNoMoreTraffic(t *testing.T) {
 		lock := acquire(t, c, "a", client.TTL(15*time.Second))
 		network.Reset()
 		network.Hold(nettest.FromServer)
-		time.Sleep(5*time.Second + 4*time.Second)
+		time.Sleep(5*time.Second + 3700*time.Millisecond)
 		before := dials.operations.Load()
 		network.Mend()
 		time.Sleep(100 * time.Millisecond)
