@@ -93,9 +93,12 @@ func (l *loop) run(ctx context.Context) (err error) {
 		}
 		l.flushPorts()
 		l.publishLoad()
-		if at, ok := l.wheel.next(); ok && l.leading && (at != alarmAt || at <= began) {
-			alarm.Reset(max(at-l.now(), 0))
-			alarmAt = at
+		if at, ok := l.wheel.next(); ok && l.leading {
+			at = min(at, l.m.uptime.nextReading(began))
+			if at != alarmAt || at <= began {
+				alarm.Reset(max(at-l.now(), 0))
+				alarmAt = at
+			}
 		}
 		if observed {
 			l.m.observer.Turned(l.now() - began)

@@ -44,6 +44,9 @@ type Config struct {
 	// Overlap is the number of pending commands needed to propose another batch while one is
 	// in flight. A smaller batch costs more than it gains. 0 means 64.
 	Overlap int
+	// SkipFreezes stops the timers while the process is frozen, as they do while there is no leader.
+	// The manager cannot tell a freeze from a fake clock that advances in one step.
+	SkipFreezes bool
 }
 
 const defaultOverlap = 64
@@ -58,8 +61,8 @@ type Manager struct {
 	bounds   Bounds
 	logger   *zap.Logger
 	observer Observer
-	overlap  int       // Config.Overlap
-	start    time.Time // times in the manager are durations since it
+	overlap  int // Config.Overlap
+	uptime   uptime
 
 	inbox     inbox
 	ports     atomic.Uint32 // number of the newest port
@@ -89,7 +92,7 @@ func New(cfg Config) (*Manager, error) {
 		clock: cfg.Clock, log: cfg.Log, store: cfg.Store, logger: cfg.Logger, observer: cfg.Observer,
 		bounds:  cfg.Bounds.WithDefaults(),
 		overlap: cmp.Or(cfg.Overlap, defaultOverlap),
-		start:   cfg.Clock.Now(),
+		uptime:  uptime{clock: cfg.Clock, start: cfg.Clock.Now(), skipsFreezes: cfg.SkipFreezes},
 		inbox:   inbox{wake: make(chan struct{}, 1)},
 		ready:   make(chan struct{}),
 		ended:   make(chan struct{}),
@@ -99,8 +102,7 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-// now returns the time since the manager was created, on the monotonic clock.
-func (m *Manager) now() time.Duration { return m.clock.Since(m.start) }
+func (m *Manager) now() time.Duration { return m.uptime.now() }
 
 // Ready is closed when this node first becomes leader.
 func (m *Manager) Ready() <-chan struct{} { return m.ready }

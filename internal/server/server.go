@@ -188,7 +188,7 @@ func (s *Server) open() (err error) {
 	if err := s.openLog(); err != nil {
 		return err
 	}
-	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger}
+	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger, SkipFreezes: s.isMember()}
 	config := transport.Config{
 		Node: s.node, Health: s.healthReport, Logger: s.cfg.Logger,
 		MaxConnections: s.maxConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
