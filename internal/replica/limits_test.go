@@ -318,7 +318,7 @@ func TestDeferredProposalsAreSubmittedTogether(t *testing.T) {
 		}
 		g.set(false)
 		r.dir.saving.Unlock()
-		eventually(t, "all are proposed", func() bool { return r.proposer.deferred.Load() == 0 })
+		eventually(t, "all are proposed", func() bool { return len(r.proposer.unsubmitted) == 0 })
 		g.set(true)
 		for range 3 {
 			if err := <-answered; err != nil {

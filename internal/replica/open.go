@@ -82,7 +82,9 @@ func newReplica(cfg Config) *Replica {
 	r.leadership = leadership{core: c, levels: &r.levels, proposer: &r.proposer, relocation: &r.relocation, changes: make(chan lease.Leadership)}
 	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
 	r.levels = levelRaiser{core: c, membershipLock: r.membership.changing}
-	r.proposer = proposer{core: c, queue: make(chan proposal, 64), abandoned: make(chan struct{})}
+	r.proposer = proposer{
+		core: c, unsubmitted: make(chan *proposal, maxProposals), unreported: make(chan *proposal, maxProposals), abandoned: make(chan struct{}),
+	}
 	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
 	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
 	r.reach.core = c
@@ -241,6 +243,7 @@ func (r *Replica) startComponents(mode bootstrapMode) {
 	}
 	r.life.group.Go(r.leadership.watch)
 	r.life.group.Go(r.shutDownRaftAfterExit)
+	r.life.group.Go(r.proposer.submitAll)
 	r.life.group.Go(r.proposer.reportOutcomes)
 	r.life.everySecond(r.compactor.compact)
 	r.life.everySecond(func() { r.dir.check() })

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,26 +17,35 @@ func (r *Replica) Propose(batch machine.Batch, done func(machine.Outcome, error)
 	r.proposer.propose(batch, done)
 }
 
-// proposer submits batches to raft and reports their outcomes in order.
+// proposer submits batches to raft and reports their outcomes, both in order. Raft's queue fills up while
+// the disk hangs, so a goroutine of its own submits them: the lease manager must keep renewing leases.
 type proposer struct {
 	*core
-	queue    chan proposal // in flight
-	deferred atomic.Int32  // how many of them have no future yet
-	closing  sync.RWMutex  // read-locked to propose, locked to close the queue
+	unsubmitted chan *proposal
+	unreported  chan *proposal
+	closing     sync.RWMutex // read-locked to propose, locked to close the queues
 
 	mu        sync.Mutex
 	abandoned chan struct{} // closed and replaced by abandon
 }
 
-// proposal is an entry in flight. The first changes to a restored history are deferred: they
-// get their future only after markServed, which must not block the caller of Propose.
+// maxProposals is the capacity of the proposer's queues. It is far more than the manager has in flight.
+const maxProposals = 64
+
+// proposal is an entry in flight.
 type proposal struct {
 	entry     []byte
 	at        time.Time
-	future    raft.ApplyFuture
+	serves    bool                  // it is the kind of change that marks a restored history as served
+	future    chan raft.ApplyFuture // receives one value
 	done      func(machine.Outcome, error)
 	abandoned <-chan struct{}
 }
+
+// notSubmitted is the future of a proposal that raft never saw.
+type notSubmitted struct{ raft.ApplyFuture }
+
+func (notSubmitted) Error() error { return raft.ErrNotLeader }
 
 // abandon ends the proposals in flight with an unknown outcome, so that their clients move to the next
 // leader instead of waiting for a stalled disk. The manager must already know that it no longer leads,
@@ -50,7 +58,10 @@ func (p *proposer) abandon() {
 }
 
 func (p *proposer) propose(batch machine.Batch, done func(machine.Outcome, error)) {
-	next := proposal{entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), at: time.Now(), done: done}
+	next := &proposal{
+		entry: machine.AppendBatch(make([]byte, 0, 64*len(batch.Commands)), &batch), at: time.Now(),
+		serves: !onlyGrace(batch.Commands), future: make(chan raft.ApplyFuture, 1), done: done,
+	}
 	p.mu.Lock()
 	next.abandoned = p.abandoned
 	p.mu.Unlock()
@@ -60,12 +71,8 @@ func (p *proposer) propose(batch machine.Batch, done func(machine.Outcome, error
 		done(machine.Outcome{}, lease.ErrNotLeader)
 		return
 	}
-	if p.deferred.Load() == 0 && (!p.dir.identity().Unserved || onlyGrace(batch.Commands)) {
-		next.future = p.raft.Apply(next.entry, 0)
-	} else {
-		p.deferred.Add(1)
-	}
-	p.queue <- next
+	p.unsubmitted <- next
+	p.unreported <- next
 }
 
 // onlyGrace reports whether commands only count down the grace period, which does not mark a
@@ -85,57 +92,62 @@ func (p *proposer) close() bool {
 	defer p.closing.Unlock()
 	first := p.life.close()
 	if first {
-		close(p.queue)
+		close(p.unsubmitted)
+		close(p.unreported)
 	}
 	return first
 }
 
-// reportOutcomes reports the outcome of each proposal, in order, until the queue is closed.
-func (p *proposer) reportOutcomes() {
-	for first := range p.queue {
-		if first.future != nil {
-			first.done(p.outcome(first))
-			continue
-		}
-		// Submit all deferred proposals before reporting any. Otherwise each would wait for the disk
-		// separately, for as long as new ones arrive.
-		list := []proposal{p.submitDeferred(first)}
-		for p.deferred.Load() > 0 {
-			list = append(list, p.submitDeferred(<-p.queue))
-		}
-		for _, next := range list {
-			next.done(p.outcome(next))
-		}
+// submitAll passes each proposal to raft, until the queue is closed.
+func (p *proposer) submitAll() {
+	for next := range p.unsubmitted {
+		next.future <- p.submit(next)
 	}
 }
 
-// submitDeferred marks the history as served and gives a proposal its future, unless it has one.
-// The future stays nil if the node stops first.
-func (p *proposer) submitDeferred(next proposal) proposal {
-	if next.future != nil {
-		return next
+func (p *proposer) submit(next *proposal) raft.ApplyFuture {
+	if next.serves && !p.awaitServed() {
+		return notSubmitted{}
 	}
-	defer p.deferred.Add(-1)
+	if isClosed(next.abandoned) { // it could commit after the manager has read the store again
+		return notSubmitted{}
+	}
+	return p.raft.Apply(next.entry, 0)
+}
+
+// awaitServed runs markServed. It returns false if that fails, or if the node stops first.
+func (p *proposer) awaitServed() bool {
+	if !p.dir.identity().Unserved {
+		return true
+	}
 	marked := make(chan error, 1)
 	p.life.group.Go(func() { marked <- p.markServed() }) // keeps the directory locked until the write returns
 	select {
 	case err := <-marked:
 		if err != nil {
 			p.life.fail(err)
-		} else {
-			next.future = p.raft.Apply(next.entry, 0)
 		}
+		return err == nil
 	case <-p.life.stopping:
+		return false
 	}
-	return next
+}
+
+// reportOutcomes reports the outcome of each proposal, until the queue is closed.
+func (p *proposer) reportOutcomes() {
+	for next := range p.unreported {
+		next.done(p.outcome(next))
+	}
 }
 
 const transferRetryPause = 10 * time.Millisecond
 
-func (p *proposer) outcome(next proposal) (machine.Outcome, error) {
-	future := next.future
-	if future == nil {
-		return machine.Outcome{}, lease.ErrNotLeader
+func (p *proposer) outcome(next *proposal) (machine.Outcome, error) {
+	var future raft.ApplyFuture
+	select {
+	case future = <-next.future:
+	case <-next.abandoned:
+		return machine.Outcome{}, fmt.Errorf("%w: %w", lease.ErrOutcomeUnknown, errStalled)
 	}
 	if err := p.waitUnless(next.abandoned, func() raft.Future { return future }); err != nil {
 		if errors.Is(err, raft.ErrLeadershipTransferInProgress) { // the manager still leads, and would retry in a busy loop

@@ -136,7 +136,7 @@ func TestLeaderWithUnwritableTerm(t *testing.T) {
 		noted, removed := make(chan error, 1), make(chan error, 1)
 		go func() { noted <- l.levels.writeNote(note{}) }()
 		go func() { removed <- l.RemoveMember(c.others(l)[1]) }()
-		eventually(t, "raft's queue is full", func() bool { return len(l.proposer.queue) > 0 })
+		eventually(t, "raft's queue is full", func() bool { return len(l.proposer.unsubmitted) > 0 })
 		if os.Getenv(unansweredEnv) == "other" {
 			l.life.fail(syscall.EIO)
 			time.Sleep(100 * time.Millisecond)
