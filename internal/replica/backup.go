@@ -228,6 +228,9 @@ func readDirectory(dir string) (id *identity, s snapshot, err error) {
 	if err != nil {
 		return id, s, err
 	}
+	if d.IsReplaced() {
+		last = from
+	}
 	if last == 0 && from == 0 {
 		return id, s, fmt.Errorf("data directory %s: %w", dir, ErrNoHistory)
 	}

@@ -99,10 +99,13 @@ func (e *elector) hasExited(member peer.Endpoint) bool {
 	return false
 }
 
+// fromNobody is the header of a message that this node gives raft as if a leader had sent it.
+var fromNobody = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+
 // forgetLeader makes raft a follower without a leader, which supports candidates. It does that with
 // a heartbeat from nobody, and returns false if raft is busy.
 func (e *elector) forgetLeader(term uint64) bool {
-	return e.transport.inbox.inject(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term})
+	return e.transport.inbox.inject(&raft.AppendEntriesRequest{RPCHeader: fromNobody, Term: term})
 }
 
 // replaceLeader returns once there is a leader, or the node stops.

@@ -1,22 +1,26 @@
 package replica
 
 import (
+	"io"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // inbox passes the other members' messages to raft's loop, and adds the elector's. Heartbeats bypass it.
 type inbox struct {
 	node    *core
 	toRaft  chan raft.RPC // unbuffered, so that no message waits in it and becomes obsolete
+	turn    chan struct{} // capacity 1; full while a message is handled
 	closing chan struct{}
 	close   func() // stops run and waits for it; may be called more than once
 }
 
 func newInbox(node *core, network <-chan raft.RPC) *inbox {
-	in := &inbox{node: node, toRaft: make(chan raft.RPC), closing: make(chan struct{})}
+	in := &inbox{node: node, toRaft: make(chan raft.RPC), turn: make(chan struct{}, 1), closing: make(chan struct{})}
 	var group sync.WaitGroup
 	group.Go(func() { in.run(network) })
 	in.close = sync.OnceFunc(func() {
@@ -26,21 +30,38 @@ func newInbox(node *core, network <-chan raft.RPC) *inbox {
 	return in
 }
 
+// run handles the messages in order. Those that wait for the network get a goroutine of their own, because
+// their sender may fall silent. It ends with its connection.
 func (in *inbox) run(network <-chan raft.RPC) {
 	for {
 		select {
 		case rpc := <-network:
-			in.handle(rpc)
+			switch request := rpc.Command.(type) {
+			case *raft.InstallSnapshotRequest:
+				in.node.peers.Go(func() { rpc.Respond(in.receiveSnapshot(request, rpc.Reader)) })
+			case *raft.TimeoutNowRequest:
+				in.node.peers.Go(func() { rpc.Respond(in.takeOver(request)) })
+			default:
+				in.inTurn(func() { in.handle(rpc) })
+			}
 		case <-in.closing:
 			return
 		}
 	}
 }
 
+// inTurn runs fn while no other member's message is passed to raft.
+func (in *inbox) inTurn(fn func()) {
+	in.turn <- struct{}{}
+	defer func() { <-in.turn }()
+	fn()
+}
+
 func (in *inbox) handle(rpc raft.RPC) {
 	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		limitCommit(request) // the leader may run a build that does not
+		in.skipCompacted(request)
 		if request.Term >= in.node.disk.Term() {
 			in.node.canvass.setVoted(request.Term, time.Time{})
 		}
@@ -75,18 +96,39 @@ func (in *inbox) deliver(rpc raft.RPC) {
 	}
 }
 
-// vote delivers a vote request, and records a granted vote before the next message is handled.
-func (in *inbox) vote(rpc raft.RPC) {
+// call delivers a message, and waits for raft's response.
+func (in *inbox) call(command any, data io.Reader) (any, error) {
 	response := make(chan raft.RPCResponse, 1)
-	in.deliver(raft.RPC{Command: rpc.Command, RespChan: response})
+	in.deliver(raft.RPC{Command: command, Reader: data, RespChan: response})
 	select {
 	case r := <-response:
-		if vote, ok := r.Response.(*raft.RequestVoteResponse); ok && vote.Granted {
-			in.node.canvass.setVoted(vote.Term, time.Now())
-		}
-		rpc.RespChan <- r
+		return r.Response, r.Error
 	case <-in.closing:
+		return nil, raft.ErrTransportShutdown
 	}
+}
+
+// vote delivers a vote request, and records a granted vote before the next message is handled.
+func (in *inbox) vote(rpc raft.RPC) {
+	response, err := in.call(rpc.Command, nil)
+	if vote, ok := response.(*raft.RequestVoteResponse); ok && vote.Granted {
+		in.node.canvass.setVoted(vote.Term, time.Now())
+	}
+	rpc.Respond(response, err)
+}
+
+// takeOver delivers a TimeoutNow, unless it is late. The message has no term, and would depose any leader.
+func (in *inbox) takeOver(request *raft.TimeoutNowRequest) (any, error) {
+	sender := peer.Endpoint{ID: raft.ServerID(request.ID), Address: string(request.Addr)}
+	_, leader := in.node.raft.LeaderWithID()
+	isCurrent := sender.ID == leader // a guess, for a sender that does not respond or runs an older build
+	if about, err := in.node.peers.About(sender, in.node.cfg.ElectionTimeout/4); err == nil && about.Successor != nil {
+		isCurrent = about.GetSuccessor() == string(in.node.self)
+	}
+	if !isCurrent {
+		return nil, errObsolete
+	}
+	return in.call(request, nil)
 }
 
 // inject gives raft a message from this node. It returns false if raft is busy, because the reason for

@@ -190,8 +190,11 @@ func (t *transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 }
 
 // TimeoutNow implements raft.Transport. It adds a timeout, because raft accepts no changes until
-// the call returns.
+// the call returns. The receiver asks whether this node is still waiting: see inbox.takeOver.
 func (t *transport) TimeoutNow(id raft.ServerID, address raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	successor := new(string(id))
+	t.node.successor.Store(successor)
+	defer t.node.successor.CompareAndSwap(successor, nil)
 	answered := make(chan error, 1)
 	own := new(raft.TimeoutNowResponse) // resp belongs to raft once this returns
 	if !t.node.peers.Go(func() { answered <- t.NetworkTransport.TimeoutNow(id, peer.Target(id, address), args, own) }) {

@@ -22,6 +22,9 @@ var ErrWaitCanceled = errors.New("stopped waiting for the disk")
 // StoreLogs implements raft.LogStore. It returns once the entries are on disk, unless
 // Config.WriteInBackground allows it to return before.
 func (d *Store) StoreLogs(logs []*raft.Log) error {
+	if logs[0].Index == rewindMark {
+		return nil
+	}
 	if err := d.flush(); err != nil {
 		return err
 	}

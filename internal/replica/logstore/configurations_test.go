@@ -20,7 +20,7 @@ func TestFailedDirectoryCheckFailsSnapshot(t *testing.T) {
 	var held error
 	failed := 0
 	store := &snapshots{
-		SnapshotStore: raft.NewInmemSnapshotStore(), members: &Configurations{}, finished: func(uint64) error { return nil },
+		SnapshotStore: raft.NewInmemSnapshotStore(), finished: func(raft.SnapshotMeta) error { return nil },
 		failed: func(error) { failed++ }, checkDir: func() error { return held }, saveVote: func() error { return nil },
 	}
 	create := func() (raft.SnapshotSink, error) { return store.Create(1, 1, 1, raft.Configuration{}, 1, nil) }
@@ -87,7 +87,7 @@ func TestFailedSnapshotIsRemoved(t *testing.T) {
 			return names
 		}
 		succeed := func() error { return nil }
-		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, members: &Configurations{}, checkDir: succeed, saveVote: succeed}
+		store := &snapshots{SnapshotStore: &fullStore{dir: kept}, dir: kept, failed: func(error) {}, checkDir: succeed, saveVote: succeed}
 		for what, end := range map[string]func(raft.SnapshotSink) error{"closed": raft.SnapshotSink.Close, "canceled": raft.SnapshotSink.Cancel} {
 			sink, err := store.Create(1, 1, 1, raft.Configuration{}, 1, nil)
 			if err != nil {

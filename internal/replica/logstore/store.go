@@ -33,7 +33,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/datadir"
-	"github.com/distlock/distlock/lease/machine"
 )
 
 // Kept is how many snapshots are kept.
@@ -88,6 +87,11 @@ type Store struct {
 	sizes      entrySizes
 	ends       endTracker
 
+	snapshot       atomic.Pointer[raft.SnapshotMeta] // the newest; its index is 0 if there is none
+	download       atomic.Pointer[Download]          // the one in progress
+	snapshotsDir   string
+	snapshotFailed func(error)
+
 	wrapVote          func(write func() error) error
 	voteInBackground  func(candidate string) bool
 	writeInBackground func() bool
@@ -103,6 +107,9 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if cfg.WrapVote == nil {
 		cfg.WrapVote = func(write func() error) error { return write() }
 	}
+	if cfg.SnapshotFailed == nil {
+		cfg.SnapshotFailed = func(error) {}
+	}
 	if err := checkPermissions(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
@@ -113,7 +120,9 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, voteInBackground: cfg.VoteInBackground, wrapVote: cfg.WrapVote}
 	d.opened, d.raftExited = time.Now(), make(chan struct{})
 	d.sizes.limit = int(cfg.TrailingEntries)
-	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot
+	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot.Index
+	d.snapshotsDir, d.snapshotFailed = filepath.Join(cfg.Dir, datadir.SnapshotsDir), cfg.SnapshotFailed
+	d.snapshot.Store(&snapshot)
 	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
 	d.wal, err = openWAL(cfg, &d.meta, d.ends.setNewest, logger)
 	if err != nil {
@@ -121,7 +130,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		return nil, err
 	}
 	d.LogStore = d.wal
-	entries, err := d.check(cfg.Dir, snapshot)
+	entries, err := d.check(cfg.Dir, snapshot.Index)
 	if err != nil {
 		d.wal.Close()
 		return nil, err
@@ -141,11 +150,10 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		d.wal.Close()
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
-	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.SnapshotsDir))
+	datadir.Adopt(cfg.Dir, d.snapshotsDir)
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.MetaFile))
 	d.Snapshots = &snapshots{
-		SnapshotStore: files, dir: filepath.Join(cfg.Dir, datadir.SnapshotsDir), members: &d.Members,
-		finished: d.ends.raise, failed: cfg.SnapshotFailed, checkDir: cfg.Held, saveVote: d.saveVote,
+		SnapshotStore: files, dir: d.snapshotsDir, finished: d.onSnapshot, failed: cfg.SnapshotFailed, checkDir: cfg.Held, saveVote: d.saveVote,
 	}
 	for _, meta := range list {
 		d.Members.Add(meta.ConfigurationIndex, meta.Configuration)
@@ -340,8 +348,8 @@ func (d *Store) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// DeleteRange implements raft.LogStore. It deletes either a prefix that a snapshot covers, or a
-// suffix that another leader's entries replace.
+// DeleteRange implements raft.LogStore. It deletes a prefix that a snapshot covers, a suffix that
+// another leader's entries replace, or the whole log when a leader's snapshot replaces it.
 func (d *Store) DeleteRange(first, last uint64) error {
 	if err := d.WaitDurable(last, nil); err != nil {
 		return err
@@ -349,21 +357,24 @@ func (d *Store) DeleteRange(first, last uint64) error {
 	if err := d.saveVote(); err != nil {
 		return err
 	}
-	begin, err := d.LogStore.FirstIndex()
-	var end uint64
-	if err == nil {
-		end, err = d.LogStore.LastIndex()
+	end, err := d.LogStore.LastIndex()
+	if err != nil {
+		return err
 	}
-	if err == nil && last >= end {
-		err = d.ends.lower(first - 1)
+	if last < end {
+		return d.LogStore.DeleteRange(first, last)
 	}
-	if err == nil {
-		err = d.LogStore.DeleteRange(first, last)
+	if err := d.ends.lower(first - 1); err != nil {
+		return err
 	}
-	if err == nil && first > begin {
-		d.Members.truncate(first)
+	if err := d.LogStore.DeleteRange(first, last); err != nil {
+		return err
 	}
-	return err
+	if snapshot := d.snapshot.Load(); first <= snapshot.Index {
+		first = snapshot.ConfigurationIndex + 1 // a later one in the log was never committed
+	}
+	d.Members.truncate(first)
+	return nil
 }
 
 // IsMonotonic implements raft.MonotonicLogStore. As in raft-wal, indexes have no gaps.
@@ -400,9 +411,9 @@ func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
 	if err := cmp.Or(checkTail(filepath.Join(dir, NewestSegment(dir)), last), checkGaps(dir, first, last, snapshot, d.ends.end)); err != nil {
 		return 0, err
 	}
-	d.ends.written.Store(last)       // they were synced when the log was opened
-	if 0 < last && last < snapshot { // the process died between installing a leader's snapshot and truncating the log
-		return entries, d.wal.DeleteRange(first, last)
+	d.ends.written.Store(last)                // they were synced when the log was opened
+	if d.IsReplaced() && d.ends.save != nil { // otherwise the stored End would demand the deleted entries
+		return 0, d.DeleteRange(first, last)
 	}
 	return entries, nil
 }
@@ -435,54 +446,6 @@ func segmentOf(dir string, index uint64) string {
 		}
 	}
 	return filepath.Join(dir, found)
-}
-
-// checkSnapshots rejects a damaged snapshot. Raft would fall back to an older one, but the log
-// entries after that one may have been deleted. It returns the newest snapshot's index, or 0 if
-// there is none, and removes unfinished snapshots.
-func checkSnapshots(dir string) (newest uint64, err error) {
-	entries, err := os.ReadDir(filepath.Join(dir, datadir.SnapshotsDir))
-	if errors.Is(err, os.ErrNotExist) {
-		return 0, nil
-	}
-	if err != nil {
-		return 0, fmt.Errorf("data directory %s: cannot be read: %w", dir, datadir.Cause(err))
-	}
-	var whole []string
-	for _, e := range entries {
-		switch {
-		case !e.IsDir():
-		case strings.HasSuffix(e.Name(), datadir.Unfinished):
-			os.RemoveAll(filepath.Join(dir, datadir.SnapshotsDir, e.Name())) // a failure only wastes space
-		default:
-			whole = append(whole, e.Name())
-		}
-	}
-	if len(whole) == 0 {
-		return 0, nil
-	}
-	store, err := raft.NewFileSnapshotStoreWithLogger(dir, Kept, hclog.NewNullLogger())
-	if err != nil {
-		return 0, fmt.Errorf("data directory %s: %w", dir, datadir.CannotWrite(dir, err))
-	}
-	found, err := store.List()
-	if err != nil {
-		return 0, err
-	}
-	known := make(map[string]bool)
-	for _, s := range found {
-		known[s.ID] = true
-	}
-	for _, name := range whole {
-		if len(found) < min(Kept, len(whole)) && !known[name] {
-			return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, name, "meta.json"), Err: machine.ErrCorrupt}
-		}
-	}
-	_, content, err := store.Open(found[0].ID) // verifies the checksum
-	if err != nil {
-		return 0, &datadir.CorruptError{File: filepath.Join(dir, datadir.SnapshotsDir, found[0].ID, "state.bin"), Err: err}
-	}
-	return found[0].Index, content.Close()
 }
 
 // Quiet forwards a library's log output to this server's log at debug level.

@@ -162,7 +162,7 @@ var mutants = []mutant{
 		"err == nil && l.Index > last+1<<40", "replica"},
 	{"a corrupt snapshot is ignored",
 		"\t_, content, err := store.Open(found[0].ID) // verifies the checksum\n\tif err != nil {",
-		"\t_, content, err := store.Open(found[0].ID) // verifies the checksum\n\tif err != nil {\n\t\treturn found[0].Index, nil\n\t}\n\tif err != nil {", "replica"},
+		"\t_, content, err := store.Open(found[0].ID) // verifies the checksum\n\tif err != nil {\n\t\treturn *found[0], nil\n\t}\n\tif err != nil {", "replica"},
 	{"a node starts with a truncated log",
 		"\tcase max(last, snapshot) < kept.Index:",
 		"\tcase false:", "replica"},

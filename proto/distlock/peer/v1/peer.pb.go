@@ -180,7 +180,10 @@ type AboutResponse struct {
 	Writing bool `protobuf:"varint,11,opt,name=writing,proto3" json:"writing,omitempty"`
 	// The settings that should be equal on all members, by flag name. Empty from builds
 	// that do not report them.
-	Settings      map[string]*Setting `protobuf:"bytes,12,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Settings map[string]*Setting `protobuf:"bytes,12,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The member to which it is sending TimeoutNow at this moment, or empty. Unset from
+	// builds that do not report it.
+	Successor     *string `protobuf:"bytes,13,opt,name=successor,proto3,oneof" json:"successor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +300,13 @@ func (x *AboutResponse) GetSettings() map[string]*Setting {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *AboutResponse) GetSuccessor() string {
+	if x != nil && x.Successor != nil {
+		return *x.Successor
+	}
+	return ""
 }
 
 type Setting struct {
@@ -489,7 +499,7 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\fAboutRequest\x12\x1d\n" +
 	"\n" +
 	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\x12\x19\n" +
-	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"\xe3\x03\n" +
+	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"\x94\x04\n" +
 	"\rAboutResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x18\n" +
@@ -505,10 +515,13 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"sync_nanos\x18\n" +
 	" \x01(\x03R\tsyncNanos\x12\x18\n" +
 	"\awriting\x18\v \x01(\bR\awriting\x12I\n" +
-	"\bsettings\x18\f \x03(\v2-.distlock.peer.v1.AboutResponse.SettingsEntryR\bsettings\x1aV\n" +
+	"\bsettings\x18\f \x03(\v2-.distlock.peer.v1.AboutResponse.SettingsEntryR\bsettings\x12!\n" +
+	"\tsuccessor\x18\r \x01(\tH\x00R\tsuccessor\x88\x01\x01\x1aV\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.distlock.peer.v1.SettingR\x05value:\x028\x01\"7\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.distlock.peer.v1.SettingR\x05value:\x028\x01B\f\n" +
+	"\n" +
+	"_successor\"7\n" +
 	"\aSetting\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\"f\n" +
@@ -569,6 +582,7 @@ func file_distlock_peer_v1_peer_proto_init() {
 	if File_distlock_peer_v1_peer_proto != nil {
 		return
 	}
+	file_distlock_peer_v1_peer_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
