@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/suite/simulation"
 )
 
@@ -26,7 +27,7 @@ func testHighLatency(t *testing.T, unary bool) {
 	const near, far = 1, 2
 	link := simulation.NewLink(1)
 	link.Slow(far, 400*time.Millisecond)
-	srv, err := server.New(server.Config{Listener: link, InMemory: true, Clock: simulation.Drift(1)})
+	srv, err := server.New(server.Config{Listener: link, InMemory: true, Clock: drift.Clock(1)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func testHighLatency(t *testing.T, unary bool) {
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Run(ctx) }()
 	dial := func(who int) *client.Client {
-		opts := []client.Option{client.WithClock(simulation.Drift(1)), client.WithDialOptions(grpc.WithContextDialer(
+		opts := []client.Option{client.WithClock(drift.Clock(1)), client.WithDialOptions(grpc.WithContextDialer(
 			func(ctx context.Context, _ string) (net.Conn, error) { return link.Dial(ctx, who) }))}
 		if unary {
 			opts = append(opts, client.WithUnary())

@@ -7,78 +7,7 @@ import (
 	"net"
 	"sync"
 	"time"
-
-	"github.com/jonboulle/clockwork"
 )
-
-// Drift returns a clock that runs at rate times the speed of the synctest bubble's clock. It
-// is for use with an unmodified server or client.
-func Drift(rate float64) clockwork.Clock {
-	return drift{clockwork.NewRealClock(), time.Now(), rate}
-}
-
-type drift struct {
-	clockwork.Clock
-	origin time.Time
-	rate   float64
-}
-
-// toBubble converts a duration on this clock to bubble time. It rounds up, because a timer
-// must not fire early.
-func (d drift) toBubble(t time.Duration) time.Duration {
-	if t <= 0 {
-		return 0
-	}
-	return time.Duration(float64(t)/d.rate) + 1
-}
-
-// Now implements clockwork.Clock.
-func (d drift) Now() time.Time {
-	return d.origin.Add(time.Duration(float64(time.Since(d.origin)) * d.rate))
-}
-
-// Since implements clockwork.Clock.
-func (d drift) Since(t time.Time) time.Duration { return d.Now().Sub(t) }
-
-// Until implements clockwork.Clock.
-func (d drift) Until(t time.Time) time.Duration { return t.Sub(d.Now()) }
-
-// After implements clockwork.Clock.
-func (d drift) After(t time.Duration) <-chan time.Time { return d.Clock.After(d.toBubble(t)) }
-
-// Sleep implements clockwork.Clock.
-func (d drift) Sleep(t time.Duration) { d.Clock.Sleep(d.toBubble(t)) }
-
-// NewTimer implements clockwork.Clock.
-func (d drift) NewTimer(t time.Duration) clockwork.Timer {
-	return driftTimer{d.Clock.NewTimer(d.toBubble(t)), d}
-}
-
-// AfterFunc implements clockwork.Clock.
-func (d drift) AfterFunc(t time.Duration, fn func()) clockwork.Timer {
-	return driftTimer{d.Clock.AfterFunc(d.toBubble(t), fn), d}
-}
-
-// NewTicker implements clockwork.Clock.
-func (d drift) NewTicker(t time.Duration) clockwork.Ticker {
-	return driftTicker{d.Clock.NewTicker(d.toBubble(t)), d}
-}
-
-type driftTimer struct {
-	clockwork.Timer
-	d drift
-}
-
-// Reset implements clockwork.Timer.
-func (t driftTimer) Reset(d time.Duration) bool { return t.Timer.Reset(t.d.toBubble(d)) }
-
-type driftTicker struct {
-	clockwork.Ticker
-	d drift
-}
-
-// Reset implements clockwork.Ticker.
-func (t driftTicker) Reset(d time.Duration) { t.Ticker.Reset(t.d.toBubble(d)) }
 
 // Link is an in-memory network between clients and one server. Traffic has latency in both
 // directions, and connections can be stalled or broken. Link implements net.Listener for the

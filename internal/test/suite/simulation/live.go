@@ -18,6 +18,7 @@ import (
 
 	shipped "github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/agreement"
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/transport"
@@ -247,7 +248,7 @@ func RunLive(seed uint64, size Size) (ops, compared int, err error) {
 		endpoints = append(endpoints, n.address())
 	}
 	option := func(id int, rate float64) []shipped.Option {
-		list := []shipped.Option{shipped.WithClock(Drift(rate)), shipped.WithDialOptions(grpc.WithContextDialer(
+		list := []shipped.Option{shipped.WithClock(drift.Clock(rate)), shipped.WithDialOptions(grpc.WithContextDialer(
 			func(ctx context.Context, address string) (net.Conn, error) { return v.dial(ctx, address, id) }))}
 		if id%3 == 1 {
 			list = append(list, shipped.WithUnary())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/suite/simulation"
@@ -36,7 +37,7 @@ func realClients(t *testing.T, seed uint64) {
 	const clients, rounds = 4, 12
 	rng := rand.New(rand.NewPCG(seed, 5))
 	link := simulation.NewLink(seed)
-	srv, err := server.New(server.Config{Listener: link, InMemory: true, Clock: simulation.Drift(simulation.Fast)})
+	srv, err := server.New(server.Config{Listener: link, InMemory: true, Clock: drift.Clock(drift.Fast)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +45,7 @@ func realClients(t *testing.T, seed uint64) {
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Run(ctx) }()
 
-	j := &monitor{held: map[string]map[uint64]*client.Lock{}, history: &invariants.History{Rate: simulation.Fast - 1 + 1e-4, Lag: time.Hour, Heal: time.Minute}, begin: time.Now()}
+	j := &monitor{held: map[string]map[uint64]*client.Lock{}, history: &invariants.History{Rate: drift.Fast - 1 + 1e-4, Lag: time.Hour, Heal: time.Minute}, begin: time.Now()}
 	stop := make(chan struct{})
 	var watching, working sync.WaitGroup
 	watching.Go(func() {
@@ -80,7 +81,7 @@ func realClients(t *testing.T, seed uint64) {
 	for id := range clients {
 		r := rand.New(rand.NewPCG(seed, uint64(id)+100))
 		working.Go(func() {
-			c, err := client.New([]string{"10.0.0.1:50051"}, client.WithClock(simulation.Drift(simulation.Slow)), client.WithOwner(fmt.Sprint(id)),
+			c, err := client.New([]string{"10.0.0.1:50051"}, client.WithClock(drift.Clock(drift.Slow)), client.WithOwner(fmt.Sprint(id)),
 				client.WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return link.Dial(ctx, id) })))
 			if err != nil {
 				t.Error(err)

@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 )
 
@@ -120,15 +121,6 @@ func Run(seed uint64, size Size) *World {
 	return w
 }
 
-// slew is the largest fraction by which chrony changes a clock's rate by default.
-const slew = 0.083
-
-// Slow and Fast are the rates of clocks that are slewed in opposite directions.
-const (
-	Slow = 1 - slew
-	Fast = 1 + slew
-)
-
 // setup is a run's node count and the functions that choose its clock rates.
 type setup struct {
 	nodes          int
@@ -140,8 +132,8 @@ type setup struct {
 // client clocks, or the slowest client clocks against the fastest server clocks.
 func randomSetup(r *rand.Rand, size Size) setup {
 	always := func(rate float64) func() float64 { return func() float64 { return rate } }
-	slewed := func() float64 { return Slow + r.Float64()*(Fast-Slow) }
-	s := setup{nodes: 3, server: slewed, client: always(1), drift: 1/Slow - 1 + 1e-4}
+	slewed := func() float64 { return drift.Slow + r.Float64()*(drift.Fast-drift.Slow) }
+	s := setup{nodes: 3, server: slewed, client: always(1), drift: 1/drift.Slow - 1 + 1e-4}
 	if r.IntN(3) == 0 {
 		s.nodes = 1
 	}
@@ -150,7 +142,7 @@ func randomSetup(r *rand.Rand, size Size) setup {
 	}
 	switch r.IntN(3) {
 	case 0:
-		s.server, s.client = always(Fast), always(Slow)
+		s.server, s.client = always(drift.Fast), always(drift.Slow)
 	case 1:
 		s.server, s.client, s.drift = always(1), slewed, 0
 	}
