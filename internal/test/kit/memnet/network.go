@@ -2,7 +2,7 @@ package memnet
 
 import (
 	"context"
-	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -12,36 +12,49 @@ import (
 	"time"
 )
 
-// Link is the state of one direction between two hosts. Data is never lost on a link: as with
-// TCP, it arrives once the link is up again.
+// Link is the state of one direction between two hosts. As with TCP, a lost packet is sent again after a
+// timeout that doubles, and holds up the rest of its connection. So after a fault, new connections
+// overtake old ones, which deliver their data even if the sender has closed them meanwhile.
 type Link int
 
 // The states of a link.
 const (
 	Up      Link = iota
-	Stalled      // connections can be made, but no data arrives, as with a paused process
-	Down         // a dial gets no response either
+	Lossy        // it loses a third of the packets
+	Stalled      // connections can be made, but no data can be read, as with a paused process
+	Down         // it loses all packets
 )
 
 // Network is a private network of named hosts, whose links can fail. Writes never block.
 type Network struct {
+	// PacketTime is the time between the packets of one write. OnLargeWrite, if set, is called for each write
+	// of several packets, and must not block or use the network. Set both before the first dial.
+	PacketTime   time.Duration
+	OnLargeWrite func(from, to string)
+
 	latency time.Duration
 
 	mu        sync.Mutex
 	link      func(from, to string) Link
-	changed   chan struct{} // closed and replaced when link changes
+	rand      *rand.Rand // decides what a lossy link loses
 	lastPort  uint16
 	owners    map[netip.AddrPort]string // host names
 	listeners map[netip.AddrPort]*listener
-	ends      map[*end]bool // those that are open
+	ends      []*end // those that are open, oldest first
 }
 
 // NewNetwork returns a network whose links are all up, with the given one-way latency.
 func NewNetwork(latency time.Duration) *Network {
 	return &Network{
-		latency: latency, link: func(_, _ string) Link { return Up }, changed: make(chan struct{}), lastPort: firstPort,
-		owners: make(map[netip.AddrPort]string), listeners: make(map[netip.AddrPort]*listener), ends: make(map[*end]bool),
+		latency: latency, link: func(_, _ string) Link { return Up }, rand: rand.New(rand.NewPCG(1, 1)), lastPort: firstPort,
+		owners: make(map[netip.AddrPort]string), listeners: make(map[netip.AddrPort]*listener),
 	}
+}
+
+// loses decides the fate of one packet. The caller holds n.mu.
+func (n *Network) loses(from, to string) bool {
+	link := n.link(from, to)
+	return link == Down || link == Lossy && n.rand.IntN(3) == 0
 }
 
 // Address returns a new address of a host.
@@ -58,20 +71,33 @@ func (n *Network) Address(host string) netip.AddrPort {
 func (n *Network) SetLinks(link func(from, to string) Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	close(n.changed)
-	n.link, n.changed = link, make(chan struct{})
-	for e := range n.ends {
+	for _, e := range n.ends {
+		e.receivePackets() // those that were due under the old state
 		e.wake()
 	}
+	n.link = link
 }
 
 // Forget silences the existing connections of a host for good, as a NAT does that has lost its table.
 func (n *Network) Forget(host string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for e := range n.ends {
+	for _, e := range n.ends {
 		if e.host == host || e.peer.host == host {
 			e.forgotten = true
+		}
+	}
+}
+
+// Reset breaks the existing connections of a host, as a proxy does that restarts. Their packets in flight are lost.
+func (n *Network) Reset(host string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, e := range n.ends {
+		if e.host == host || e.peer.host == host {
+			e.dropPackets()
+			e.reset = true
+			e.wake()
 		}
 	}
 }
@@ -95,7 +121,7 @@ func (p *Process) Kill() {
 	n.mu.Lock()
 	p.killed = true
 	listeners := p.listeners
-	for e := range n.ends {
+	for _, e := range slices.Clone(n.ends) {
 		if e.owner == p {
 			e.closeLocked()
 		}
@@ -104,6 +130,22 @@ func (p *Process) Kill() {
 	for _, l := range listeners {
 		l.Close()
 	}
+}
+
+// PowerOff is Kill, and also loses the packets in flight, which no kernel is left to send again.
+func (p *Process) PowerOff() {
+	n := p.network
+	n.mu.Lock()
+	for _, e := range n.ends {
+		if e.peer.owner == p {
+			e.dropPackets()
+			if e.peer.closed {
+				e.peer.send(nil)
+			}
+		}
+	}
+	n.mu.Unlock()
+	p.Kill()
 }
 
 // Listen is net.Listen for an address that Network.Address has returned.
@@ -127,7 +169,7 @@ func (p *Process) Listen(_, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// DialContext is net.Dialer's DialContext. It waits while either direction is down.
+// DialContext is net.Dialer's DialContext. It repeats a handshake that was lost in either direction.
 func (p *Process) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	at, err := parse(address)
 	if err != nil {
@@ -137,11 +179,12 @@ func (p *Process) DialContext(ctx context.Context, _, address string) (net.Conn,
 	time.Sleep(2 * n.latency)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for host := n.owners[at]; !p.killed && max(n.link(p.host, host), n.link(host, p.host)) == Down; {
-		changed := n.changed
+	host := n.owners[at]
+	isLost := func() bool { return n.loses(p.host, host) || n.loses(host, p.host) }
+	for timeout := time.Second; !p.killed && isLost(); timeout = min(2*timeout, maxTimeout) {
 		n.mu.Unlock()
 		select {
-		case <-changed:
+		case <-time.After(timeout):
 		case <-ctx.Done():
 		}
 		n.mu.Lock()
@@ -162,125 +205,6 @@ func (p *Process) DialContext(ctx context.Context, _, address string) (net.Conn,
 
 func (p *Process) newEnd(at netip.AddrPort) *end {
 	e := &end{network: p.network, owner: p, host: p.host, at: at, woken: make(chan struct{}, 1)}
-	p.network.ends[e] = true
+	p.network.ends = append(p.network.ends, e)
 	return e
 }
-
-// end is one end of a connection on a Network. It supports one reader at a time.
-type end struct {
-	network *Network
-	owner   *Process
-	host    string
-	at      netip.AddrPort
-	peer    *end
-	woken   chan struct{} // tells the reader to look again
-
-	// network.mu guards these fields.
-	incoming          []segment
-	closed, forgotten bool
-	readDeadline      time.Time
-}
-
-// segment is the data of one write. It has none if the writer has closed the connection.
-type segment struct {
-	data    []byte
-	arrives time.Time
-}
-
-func (e *end) wake() {
-	select {
-	case e.woken <- struct{}{}:
-	default:
-	}
-}
-
-func (e *end) Read(b []byte) (int, error) {
-	for {
-		n, retryAt, err := e.tryRead(b)
-		if n > 0 || err != nil || len(b) == 0 {
-			return n, err
-		}
-		if retryAt.IsZero() {
-			<-e.woken
-			continue
-		}
-		select {
-		case <-e.woken:
-		case <-time.After(time.Until(retryAt)):
-		}
-	}
-}
-
-// tryRead reads what has arrived. Otherwise it returns when that may change without a wake, if ever.
-func (e *end) tryRead(b []byte) (n int, retryAt time.Time, err error) {
-	e.network.mu.Lock()
-	defer e.network.mu.Unlock()
-	now := time.Now()
-	switch {
-	case e.closed:
-		return 0, retryAt, opError("read", e.peer.at, net.ErrClosed)
-	case !e.readDeadline.IsZero() && !now.Before(e.readDeadline):
-		return 0, retryAt, opError("read", e.peer.at, os.ErrDeadlineExceeded)
-	case len(e.incoming) == 0 || e.forgotten || e.network.link(e.peer.host, e.host) != Up:
-		return 0, e.readDeadline, nil
-	}
-	first := &e.incoming[0]
-	switch {
-	case now.Before(first.arrives):
-		return 0, first.arrives, nil
-	case first.data == nil:
-		return 0, retryAt, io.EOF
-	}
-	n = copy(b, first.data)
-	if first.data = first.data[n:]; len(first.data) == 0 {
-		e.incoming = e.incoming[1:]
-	}
-	return n, retryAt, nil
-}
-
-// Write succeeds even if the peer has closed the connection, which only a read reveals.
-func (e *end) Write(b []byte) (int, error) {
-	e.network.mu.Lock()
-	defer e.network.mu.Unlock()
-	if e.closed {
-		return 0, opError("write", e.peer.at, net.ErrClosed)
-	}
-	if len(b) > 0 {
-		e.send(slices.Clone(b))
-	}
-	return len(b), nil
-}
-
-func (e *end) send(data []byte) {
-	e.peer.incoming = append(e.peer.incoming, segment{data, time.Now().Add(e.network.latency)})
-	e.peer.wake()
-}
-
-func (e *end) Close() error {
-	e.network.mu.Lock()
-	defer e.network.mu.Unlock()
-	e.closeLocked()
-	return nil
-}
-
-func (e *end) closeLocked() {
-	if !e.closed {
-		e.closed = true
-		delete(e.network.ends, e)
-		e.send(nil)
-		e.wake()
-	}
-}
-
-func (e *end) SetReadDeadline(t time.Time) error {
-	e.network.mu.Lock()
-	defer e.network.mu.Unlock()
-	e.readDeadline = t
-	e.wake()
-	return nil
-}
-
-func (e *end) SetDeadline(t time.Time) error    { return e.SetReadDeadline(t) }
-func (e *end) SetWriteDeadline(time.Time) error { return nil }
-func (e *end) LocalAddr() net.Addr              { return net.TCPAddrFromAddrPort(e.at) }
-func (e *end) RemoteAddr() net.Addr             { return net.TCPAddrFromAddrPort(e.peer.at) }

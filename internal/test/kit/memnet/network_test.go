@@ -1,6 +1,7 @@
 package memnet_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -65,6 +66,7 @@ func TestNetworkFaults(t *testing.T) {
 		"stalled":   {func(h hosts) { h.setLinkToServer(memnet.Stalled) }, silent, nil, nil, nil},
 		"down":      {func(h hosts) { h.setLinkToServer(memnet.Down) }, silent, nil, context.DeadlineExceeded, nil},
 		"forgotten": {func(h hosts) { h.Forget("client") }, silent, silent, nil, silent},
+		"reset":     {func(h hosts) { h.Reset("client") }, syscall.ECONNRESET, syscall.ECONNRESET, nil, syscall.ECONNRESET},
 		"killed":    {func(h hosts) { h.server.Kill() }, net.ErrClosed, io.EOF, syscall.ECONNREFUSED, net.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -87,8 +89,59 @@ func TestNetworkFaults(t *testing.T) {
 				_, _, err = dial(h)
 				check("a new dial", err, row.dial)
 				h.setLinkToServer(memnet.Up)
+				time.Sleep(time.Second) // for the retransmission
 				check("the server's read after the repair", receive(far), row.late)
 			})
 		})
 	}
+}
+
+func TestOldConnectionDeliversAfterNewOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHosts(t)
+		old, oldFar, _ := dial(h)
+		h.setLinkToServer(memnet.Down)
+		began := time.Now()
+		old.Write([]byte("late"))
+		old.Close()
+		time.Sleep(4 * time.Second)
+		h.setLinkToServer(memnet.Up)
+		near, far, _ := dial(h)
+		near.Write([]byte{1})
+		if err := receive(far); err != nil {
+			t.Errorf("the new connection's read = %v, want data", err)
+		}
+		text, err := io.ReadAll(oldFar)
+		if took := time.Since(began).Truncate(100 * time.Millisecond); string(text) != "late" || took != 6200*time.Millisecond {
+			t.Errorf("the old connection delivered %q after %v (error %v), want its data at the fifth retransmission, after 6.2s", text, took, err)
+		}
+	})
+}
+
+func TestPowerOffCutsMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHosts(t)
+		h.PacketTime = 10 * time.Millisecond
+		near, far, _ := dial(h)
+		near.Write(make([]byte, 10_000))
+		time.Sleep(15 * time.Millisecond)
+		h.client.PowerOff()
+		if data, _ := io.ReadAll(far); len(data) != 2800 {
+			t.Errorf("%d bytes arrived, want two packets of 1400", len(data))
+		}
+	})
+}
+
+func TestLossyLinkOnlyDelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHosts(t)
+		near, far, _ := dial(h)
+		h.setLinkToServer(memnet.Lossy)
+		began, sent := time.Now(), bytes.Repeat([]byte("0123456789abc"), 3000)
+		near.Write(sent)
+		near.Close()
+		if data, _ := io.ReadAll(far); !bytes.Equal(data, sent) || time.Since(began) < time.Second {
+			t.Errorf("%d bytes arrived after %v, want all %d in order, after several retransmissions", len(data), time.Since(began), len(sent))
+		}
+	})
 }
