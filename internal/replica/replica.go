@@ -59,6 +59,9 @@ func (r *Replica) Restored() *lease.Restored { return r.note.Load().Restored }
 // Term returns this node's current term.
 func (r *Replica) Term() uint64 { return r.raft.CurrentTerm() }
 
+// CommitIndex returns the last log entry that this node knows to be committed.
+func (r *Replica) CommitIndex() uint64 { return r.raft.CommitIndex() }
+
 // Err implements lease.Log.
 func (r *Replica) Err() error { return r.life.Err() }
 

@@ -23,23 +23,31 @@ type recorder struct {
 }
 
 // observe records in the history what a store applies.
-func (w *world) observe(store *lease.Store) {
+func (w *world) observe(store *lease.Store, p *process) {
+	p.store.Store(store)
 	w.recorder.mu.Lock()
 	w.recorder.stores = append(w.recorder.stores, store)
 	who := len(w.recorder.stores)
 	w.recorder.mu.Unlock()
-	store.Subscribe(subscriber{w, who})
+	store.Subscribe(subscriber{w, p, who})
 }
 
 type subscriber struct {
 	w   *world
+	p   *process
 	who int
 }
 
-func (subscriber) Restored(*machine.View) {}
+func (s subscriber) Restored(*machine.View) {
+	if s.p.replica.Load() != nil { // otherwise the server is starting from its own snapshot
+		s.w.installed.Add(1)
+		s.w.notef("%s installs a snapshot", s.p.member)
+	}
+}
 
 func (s subscriber) Applied(events []lease.Event) {
 	w := s.w
+	w.checkCommits(s.p)
 	w.recorder.mu.Lock()
 	defer w.recorder.mu.Unlock()
 	for _, e := range events {
@@ -76,7 +84,8 @@ func (w *world) recordCommitted(e lease.Event) {
 // which finds a mark that was left in the log without waiting for that failover.
 func (w *world) recordRenewal(id uint64, sent, ttl time.Duration) {
 	w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Renewed, Lease: id, Sent: sent, TTL: ttl})
-	if left, marked := w.recorder.mark(id); marked && w.now()+left < sent+ttl {
+	onFastestClock := func(d time.Duration) time.Duration { return realTime(d, 1+w.history.Rate) }
+	if left, marked := w.recorder.mark(id); marked && w.now()+onFastestClock(left) < sent+onFastestClock(ttl) {
 		w.failf("SAFETY: a renewal of lease %d that was sent at %v is acknowledged for %v, but a new leader would give it only %v", id, sent, ttl, left)
 	}
 }
@@ -126,7 +135,7 @@ func (w *world) checkLoss(l loss, name string, cause error) {
 	w.mu.Unlock()
 	w.notef("%s lost %s (TTL %v, renewed at %.3f): %v", l.client, name, l.ttl, l.renewed.Seconds(), cause)
 	if isPromised(t, l) {
-		w.failf("NEEDLESS LOSS: %s lost %s with a TTL of %v", l.client, name, l.ttl)
+		w.failf("NEEDLESS LOSS: %s lost %s with a TTL of %v: %v", l.client, name, l.ttl, cause)
 	}
 }
 
@@ -188,6 +197,9 @@ func (w *world) recoveryProblem(token uint64, allHealthy bool) string {
 		}
 		if i := slices.IndexFunc(now.voters, func(name string) bool { return views[name].leader != leaders[0] }); i >= 0 {
 			return fmt.Sprintf("a member does not follow the leader: %s", now.voters[i])
+		}
+		if i := slices.IndexFunc(now.voters, func(name string) bool { return w.member(name).lastToken() < token }); i >= 0 {
+			return fmt.Sprintf("a member does not catch up: %s", now.voters[i])
 		}
 	}
 	for _, x := range w.watchers {

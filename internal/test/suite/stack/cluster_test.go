@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,25 +10,41 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // cluster is the part of the world that runs the servers.
 type cluster struct {
 	members      []*member // with those that have not joined yet, and those that were removed
-	smallLog     bool      // members that fall behind need a snapshot
+	logSize      logSize
 	initialPeers map[string]string
 }
+
+// logSize says how soon a member that falls behind needs a snapshot. The zero value selects the defaults.
+type logSize struct {
+	snapshotEntries, trailingEntries uint64
+	snapshotInterval                 time.Duration
+	segmentBytes                     int // compacted entries stay readable until their segment is full
+}
+
+var (
+	shortLog = logSize{32, 16, 5 * time.Second, 4 << 10}
+	tinyLog  = logSize{6, 2, time.Second, 1 << 10}
+)
 
 type member struct {
 	name         string
@@ -35,11 +52,16 @@ type member struct {
 	join         string // the client address that it joins through
 	inService    bool   // it should run, unless a fault prevents that
 	starts       int
+	clockRate    float64
 	process      *process // nil while it is down
 }
 
 // process is one run of a member's server.
 type process struct {
+	member   string
+	dir      string
+	dead     atomic.Bool // it was killed, and only runs until it has shut down
+	store    atomic.Pointer[lease.Store]
 	sockets  *memnet.Process
 	disk     *virtualdisk.Disk
 	syncTime time.Duration
@@ -53,7 +75,7 @@ type process struct {
 const spares = 2
 
 func (w *world) startCluster(size int) {
-	w.smallLog, w.initialPeers = w.rand.IntN(3) == 0, make(map[string]string)
+	w.initialPeers = make(map[string]string)
 	count := size
 	if slices.Contains(w.kinds, replacement) {
 		count += spares
@@ -61,14 +83,14 @@ func (w *world) startCluster(size int) {
 	var voters []string
 	for i := range count {
 		name := fmt.Sprint("n", i+1)
-		m := &member{name: name, client: w.network.Address(name), peer: w.network.Address(name), inService: i < size}
+		m := &member{name: name, client: w.network.Address(name), peer: w.network.Address(name), inService: i < size, clockRate: w.clockRate()}
 		w.members = append(w.members, m)
 		if m.inService {
 			voters, w.initialPeers[name] = append(voters, name), m.peer.String()
 		}
 	}
 	w.timeline = timeline{{voters: voters}}
-	w.notef("%d members, small log: %v, faults: %q", size, w.smallLog, w.kinds)
+	w.notef("%d members, log: %v, clocks drift: %v, packet time: %v, faults: %q", size, w.logSize, w.drifts, w.network.PacketTime, w.kinds)
 	for w.current().leader == "" && !w.failed() {
 		w.advance(tick)
 	}
@@ -86,7 +108,7 @@ func (w *world) dataDir(m *member) string {
 // reconcile makes the processes and disks match the current faults, and records the leader.
 func (w *world) reconcile() {
 	now := w.current()
-	leader, term := "", uint64(0)
+	leader, term, newest := "", uint64(0), now.term
 	for _, m := range w.members {
 		w.reap(m)
 		if m.process == nil && m.inService && !now.isDown(m.name) {
@@ -100,35 +122,38 @@ func (w *world) reconcile() {
 			p.syncTime = syncTime
 			p.disk.Set(syncTime)
 		}
-		if r := p.replica.Load(); r != nil && r.Followed() != nil && r.Term() > term {
-			leader, term = m.name, r.Term()
+		if r := p.replica.Load(); r != nil {
+			newest = max(newest, r.Term())
+			if r.Followed() != nil && r.Term() > term {
+				leader, term = m.name, r.Term()
+			}
 		}
 	}
-	if leader != now.leader {
-		w.notef("leader: %q in term %d", leader, term)
-		w.change(func(m *moment) { m.leader = leader })
+	if leader != now.leader || newest != now.term {
+		w.notef("leader: %q in term %d of %d", leader, term, newest)
+		w.change(func(m *moment) { m.leader, m.term = leader, newest })
 	}
+	w.checkDeposedLeaders(term)
 }
 
 func (w *world) start(m *member) {
 	ctx, stop := context.WithCancel(context.Background())
-	p := &process{sockets: w.network.Start(m.name), disk: virtualdisk.New(fastSync), stop: stop, exit: make(chan error, 1)}
+	p := &process{member: m.name, dir: w.dataDir(m), sockets: w.network.Start(m.name), disk: virtualdisk.New(fastSync), stop: stop, exit: make(chan error, 1)}
 	m.process = p
 	cfg := server.Config{
-		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: w.dataDir(m), SegmentBytes: 64 << 10,
+		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: p.dir, SegmentBytes: cmp.Or(w.logSize.segmentBytes, 64<<10),
 		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join,
 		Listen: p.sockets.Listen, Dial: p.sockets.DialContext, Logger: w.logger(fmt.Sprint(m.name, "#", m.starts+1)),
-		Clock: &busyClock{Clock: clockwork.NewRealClock(), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }},
+		Clock: &busyClock{Clock: drift.Clock(m.clockRate), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }},
 	}
 	if m.join == "" {
 		cfg.InitialCluster = w.initialPeers
 	}
 	cfg.AdjustReplica(func(r *replica.Config) {
-		r.WrapLog, r.WrapVote, r.WrapProbe = p.disk.WrapLog, p.disk.WrapVote, p.disk.WrapProbe
-		if w.smallLog {
-			r.SnapshotEntries, r.TrailingEntries = 32, 16
-		}
-		w.observe(r.Store)
+		r.WrapLog = func(log raft.LogStore) raft.LogStore { return p.disk.WrapLog(recordedLog{log, w, p}) }
+		r.WrapVote, r.WrapProbe = p.disk.WrapVote, p.disk.WrapProbe
+		r.SnapshotEntries, r.TrailingEntries, r.SnapshotInterval = w.logSize.snapshotEntries, w.logSize.trailingEntries, w.logSize.snapshotInterval
+		w.observe(r.Store, p)
 	})
 	w.servers.Go(func() {
 		s, err := server.New(cfg)
@@ -155,7 +180,7 @@ func (c *busyClock) Now() time.Time {
 		c.onBusy()
 		time.Sleep(tick)
 	}
-	return time.Now()
+	return c.Clock.Now()
 }
 
 // reap handles a server that has exited by itself, or after a stop.
@@ -181,13 +206,16 @@ func (w *world) kill(m *member, loseUnsynced bool) {
 	if p == nil {
 		return
 	}
-	p.sockets.Kill()
-	if !loseUnsynced {
+	if loseUnsynced {
+		p.sockets.PowerOff()
+		synctest.Wait()
+	} else {
+		p.sockets.Kill()
 		p.disk.Repair()
 	}
-	dir := w.dataDir(m)
+	p.dead.Store(true)
 	m.starts++
-	if err := p.disk.CutPower(dir, w.dataDir(m)); err != nil {
+	if err := p.disk.CutPower(p.dir, w.dataDir(m)); err != nil {
 		w.t.Fatal(err)
 	}
 	p.stop()
@@ -247,6 +275,14 @@ func (m *member) replica() *replica.Replica {
 		return nil
 	}
 	return m.process.replica.Load()
+}
+
+// lastToken returns the last token that the member has applied, or 0 unless it runs.
+func (m *member) lastToken() (token uint64) {
+	if m.replica() != nil {
+		m.process.store.Load().Read(func(state *machine.Machine) { token = uint64(state.LastToken()) })
+	}
+	return token
 }
 
 func (w *world) describeMembers() string {

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock/lease"
@@ -15,17 +16,20 @@ type injector struct {
 	kinds     []kind        // those of this run
 	meanGap   time.Duration // between two faults
 	replacing replacing
+	transfers atomic.Int32 // operators who are still asking for one
 	// sparesMajority skips the faults that would leave no connected majority. Little happens without one, and nothing is promised.
 	sparesMajority bool
 	// aimsAtRequests begins each fault just as a script sends requests. At a random time, few are in flight.
 	aimsAtRequests bool
+	// largeWrite, unless it is nil, makes a fault begin just as a member sends a message of several packets.
+	largeWrite chan struct{}
 }
 
 // families lists the kinds of faults. A kind that appears twice is twice as likely.
 var families = [][]kind{
 	{slowDisk, hungDisk, hungDisk, unevenDisks, allDisks, allDisks},
 	{powerCut, killed, stopped, paused, blackout},
-	{partition, partition, clientCut, forgotten},
+	{partition, partition, partition, lossy, clientCut, forgotten, reset},
 	{transfer, replacement, replacement},
 }
 
@@ -42,6 +46,24 @@ func (w *world) chooseFaults() {
 	}
 	w.meanGap = pick(w.rand, time.Second, 2*time.Second, 4*time.Second)
 	w.sparesMajority, w.aimsAtRequests = w.rand.IntN(3) > 0, w.rand.IntN(4) > 0
+	if w.rand.IntN(2) == 0 {
+		w.largeWrite = make(chan struct{})
+		w.network.OnLargeWrite = func(from, to string) {
+			if isMember(from) && isMember(to) {
+				signal(w.largeWrite)
+			}
+		}
+	}
+}
+
+func isMember(host string) bool { return strings.HasPrefix(host, "n") }
+
+// signal wakes the injector, if it waits on the channel.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }
 
 func (w *world) current() moment {
@@ -67,8 +89,11 @@ func (w *world) injectFaults(d time.Duration) {
 			w.inject(k)
 		}
 		w.reconcile()
-		w.advance(time.Duration(w.rand.ExpFloat64() * float64(w.meanGap)))
-		if w.aimsAtRequests {
+		gap := time.Duration(w.rand.ExpFloat64() * float64(w.meanGap))
+		switch {
+		case w.advanceUntil(gap, w.largeWrite):
+			w.advance(time.Duration(w.rand.IntN(2)) * (w.latency + w.network.PacketTime/2)) // before or after its first packet
+		case w.aimsAtRequests:
 			w.advanceUntil(ttls[0], w.sending)
 		}
 	}
@@ -99,14 +124,15 @@ func (w *world) inject(k kind) {
 			f.syncs[name] = syncTime
 		}
 	case partition:
-		side := withOthers(r, target, names, len(names)/2)
-		f.cuts = w.cutsBetween(side, slices.DeleteFunc(names, func(name string) bool { return slices.Contains(side, name) }))
+		f.cuts = w.memberCuts(target)
 	case clientCut:
-		f.cuts = w.cutsBetween([]string{pick(r, w.clientHosts...)}, withOthers(r, target, names, len(names)))
-	case forgotten:
+		f.cuts = w.clientCuts(target)
+	case lossy:
+		f.cuts = pick(r, w.memberCuts, w.memberCuts, w.clientCuts)(target)
+	case forgotten, reset:
 		f.host, f.until = pick(r, target, pick(r, w.clientHosts...)), w.now()
 	case transfer:
-		w.transferTo(pick(r, names...))
+		w.transferTo(pick(r, names...), pick(r, 1, 1, 30))
 		return
 	case replacement:
 		w.beginReplacement(target)
@@ -128,7 +154,7 @@ func (w *world) inject(k kind) {
 func (w *world) leavesMajority(f fault) bool {
 	next := w.current()
 	next.faults = append(slices.Clone(next.faults), f)
-	return len(timeline{next}.connectedMajorities("operator")) > 0
+	return slices.ContainsFunc(subsets(next.voters), func(group []string) bool { return next.isConnectedMajority(group, "operator") })
 }
 
 // leaveBareMajority prolongs the faults, and kills every follower that the majority can spare. That shows
@@ -168,6 +194,19 @@ func (w *world) unevenSyncs(names []string) map[string]time.Duration {
 	return syncs
 }
 
+// memberCuts separates a minority that includes the target from the other members.
+func (w *world) memberCuts(target string) []link {
+	names := w.inService()
+	side := withOthers(w.rand, target, names, len(names)/2)
+	return w.cutsBetween(side, slices.DeleteFunc(names, func(name string) bool { return slices.Contains(side, name) }))
+}
+
+// clientCuts separates a client from some members that include the target.
+func (w *world) clientCuts(target string) []link {
+	names := w.inService()
+	return w.cutsBetween([]string{pick(w.rand, w.clientHosts...)}, withOthers(w.rand, target, names, len(names)))
+}
+
 // cutsBetween separates two groups of hosts: in both directions or in one, and from all of the second group or from one.
 func (w *world) cutsBetween(these, those []string) (cuts []link) {
 	direction := pick(w.rand, "both", "both", "out", "in")
@@ -201,6 +240,8 @@ func (w *world) begin(f fault) {
 		}
 	case forgotten:
 		w.network.Forget(f.host)
+	case reset:
+		w.network.Reset(f.host)
 	}
 }
 
@@ -230,20 +271,27 @@ func (w *world) isUnfinished(f fault) bool {
 		for _, m := range w.members {
 			slowest = max(slowest, w.current().syncTime(m.name))
 		}
-		return w.now() < f.began+8*min(slowest, 5*time.Second)
+		return w.transfers.Load() > 0 || w.now() < f.began+8*min(slowest, 5*time.Second)
 	}
 	return false
 }
 
-// transferTo asks for a leadership transfer, as an operator would.
-func (w *world) transferTo(name string) {
+// transferTo asks for a leadership transfer, as an operator would, up to the given number of times until one succeeds.
+func (w *world) transferTo(name string, tries int) {
 	const timeout = 2 * time.Second
 	w.begin(fault{kind: transfer, host: name, until: w.now() + timeout})
+	w.transfers.Add(1)
 	w.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, timeout)
-		defer cancel()
-		_, err := w.operator.Admin().TransferLeadership(ctx, name)
-		w.notef("the transfer to %s returned %v", name, err)
+		defer w.transfers.Add(-1)
+		for try := range tries {
+			ctx, cancel := context.WithTimeout(w.ctx, timeout)
+			_, err := w.operator.Admin().TransferLeadership(ctx, name)
+			cancel()
+			if err == nil || try == tries-1 || !sleep(w.ctx, tick) {
+				w.notef("the transfer to %s returned %v at try %d", name, err, try+1)
+				return
+			}
+		}
 	})
 }
 
@@ -283,7 +331,7 @@ func (w *world) continueReplacement() {
 			m.voters, m.changing = append(slices.DeleteFunc(m.voters, func(name string) bool { return name == r.old }), r.joining), r.old
 		})
 		if w.rand.IntN(2) == 0 {
-			w.transferTo(r.joining)
+			w.transferTo(r.joining, 1)
 		}
 		old, removed := r.old, make(chan struct{})
 		r.joining, r.leaving, r.removed = "", old, removed
@@ -358,7 +406,7 @@ func (m moment) severity(member string) (n int) {
 
 // without returns the part of a fault that spares the healthy hosts, made permanent, and whether there is one.
 func (f fault) without(isHealthy func(host string) bool) (rest fault, remains bool) {
-	if f.kind == transfer || f.kind == forgotten || isHealthy(f.host) {
+	if f.kind == transfer || f.kind == forgotten || f.kind == reset || isHealthy(f.host) {
 		f.until = 0
 		return f, f.kind == transfer
 	}

@@ -7,91 +7,168 @@ import (
 	"time"
 )
 
-// loss describes a holder that has lost its lock.
+// A holder gives up this many twelfths of its TTL after the last acknowledged renewal.
+const (
+	clientDeadline = 10
+	runDeadline    = 7
+)
+
+// loss describes a holder whose deadline has passed.
 type loss struct {
 	client  string
 	ttl     time.Duration
 	renewed time.Duration // when it sent its last acknowledged renewal
-	at      time.Duration
+	at      time.Duration // its deadline
 }
 
-// aftermath is how long a fault that has ended may still have an effect, such as an election.
-const aftermath = 3 * time.Second
-
-// period returns the moments that can have caused the loss.
-func (l loss) period(t timeline) timeline { return t.during(l.renewed-aftermath, l.at) }
-
 // isPromised reports whether the manual promises that the holder keeps its lock; see "Healthy holders keep their
-// locks" in docs/semantics.md. It does if one majority runs and is connected throughout, to each other and to the
-// client, and if the faults justify no pause of renewals beyond "nearly half" of the TTL.
+// locks" in docs/semantics.md. It does if, for some majority, the faults justify no pause of renewals beyond
+// nine tenths of the time from the next renewal to the deadline.
 func isPromised(t timeline, l loss) bool {
-	period := l.period(t)
-	return slices.ContainsFunc(period.connectedMajorities(l.client), func(group []string) bool {
-		return period.justifiedPause(group, l.client) <= l.ttl*45/100
+	slack := l.at - l.renewed - l.ttl/3
+	return slices.ContainsFunc(subsets(t[len(t)-1].voters), func(group []string) bool {
+		return t.justifiedPause(group, l) <= slack*9/10
 	})
 }
 
-func (t timeline) connectedMajorities(client string) [][]string {
-	return slices.DeleteFunc(subsets(t[0].voters), func(group []string) bool { return !t.isConnectedMajority(group, client) })
-}
-
-func (t timeline) isConnectedMajority(group []string, client string) bool {
-	for _, m := range t {
-		if len(group) < m.majority() {
+// isConnectedMajority reports whether a majority runs and is connected, to each other and to the client.
+func (m moment) isConnectedMajority(group []string, client string) bool {
+	for _, a := range group {
+		isCutOff := slices.ContainsFunc(group, func(b string) bool { return !m.connects(a, b) })
+		if isCutOff || !m.connects(a, client) || !slices.Contains(m.voters, a) {
 			return false
 		}
-		for _, a := range group {
-			isCutOff := slices.ContainsFunc(group, func(b string) bool { return !m.connects(a, b) })
-			if isCutOff || !m.connects(a, client) || !slices.Contains(m.voters, a) {
-				return false
+	}
+	return len(group) >= m.majority()
+}
+
+const (
+	// reconnectTime is how long members and clients may need to find each other after an outage.
+	reconnectTime = 2 * time.Second
+	// detectTime is how long it takes to give up on a silent leader or connection.
+	detectTime = time.Second
+	// aftermath is how long after a pause the cluster may still be busy with it. That justifies no pause by itself.
+	aftermath     = 3 * time.Second
+	electionSyncs = 4
+)
+
+// pause is what renewals may still have to wait for: first some time, and then some syncs.
+type pause struct {
+	time  time.Duration
+	syncs float64
+	ended time.Duration // when it was last in progress
+}
+
+func (p *pause) extendTo(d time.Duration, syncs float64) {
+	p.time, p.syncs = max(p.time, d), max(p.syncs, syncs)
+}
+
+// pass lets time pass, and returns when the pause ended.
+func (p *pause) pass(from, to, syncTime time.Duration) time.Duration {
+	waited := min(p.time, to-from)
+	synced := min(time.Duration(p.syncs*float64(syncTime)), to-from-waited)
+	p.time, p.syncs = p.time-waited, p.syncs-float64(synced)/float64(syncTime)
+	if waited+synced > time.Microsecond {
+		p.ended = from + waited + synced
+	}
+	return from + waited + synced
+}
+
+// justifiedPause returns for how much of the time before a loss the faults keep a group from renewing leases.
+func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
+	p := pause{ended: -hangs}
+	for i := 1; i < len(t) && t[i].at < l.at; i++ {
+		end := l.at
+		if i+1 < len(t) {
+			end = min(end, t[i+1].at)
+		}
+		m, syncTime := t[i], t[i].slowestSync(group)
+		paused := end
+		if m.isConnectedMajority(group, l.client) {
+			t[:i+1].justify(&p, group, l.client)
+			paused = p.pass(m.at, end, syncTime)
+		} else {
+			p.extendTo(reconnectTime+detectTime, electionSyncs+2)
+			p.ended = end
+		}
+		total += max(paused-max(m.at, l.renewed), 0)
+	}
+	return total
+}
+
+// justify extends a pause for what has changed at the last moment. Renewals need no disk, so disks count only
+// if the leader changes, or if the client renews late. An election counts only if a fault gave a reason for it.
+func (t timeline) justify(p *pause, group []string, client string) {
+	m, before := t[len(t)-1], t[len(t)-2]
+	isRecent := m.at < p.ended+aftermath
+	if f, isNew := m.newFault(before); isNew {
+		hitsLeader := f.host == m.leader || slices.ContainsFunc(f.cuts, func(l link) bool { return l.from == m.leader || l.to == m.leader })
+		switch {
+		case f.kind == transfer:
+			p.extendTo(detectTime, 0)
+		case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
+			if hitsLeader || f.host == client || slices.Contains(group, f.host) {
+				p.extendTo(detectTime, 1)
 			}
+		case hitsLeader && !slices.Contains(group, m.leader):
+			p.extendTo(detectTime, 1)
 		}
 	}
-	return true
+	if m.slowestSync(group) > before.slowestSync(group) && (isRecent || m.isTransferring()) {
+		p.extendTo(0, electionSyncs)
+	}
+	termEnds := before.leader != "" && (m.leader != before.leader || m.term != before.term)
+	switch {
+	case termEnds && t.hadRecently(func(m moment) bool { return m.mayReplace(before.leader, group) }):
+		p.extendTo(0, electionSyncs)
+		if !isRecent || m.leader == "" {
+			p.extendTo(detectTime, 0)
+		}
+	}
 }
 
-// justifiedPause returns how long renewals may pause while a majority is connected. They need no disk, so its
-// disks count only if the leader changes, or if the client has to find another connection and renews late.
-func (t timeline) justifiedPause(group []string, client string) time.Duration {
-	var syncTime time.Duration
-	changes := 0 // terms of leadership that had a reason to end; a member that is elected again counts again
-	isCounted, reconnects := false, false
-	for i, m := range t {
-		for _, member := range group {
-			syncTime = max(syncTime, m.syncTime(member))
-		}
-		if i > 0 && m.leader != t[i-1].leader {
-			isCounted = false
-		}
-		isElecting := m.leader == "" && i == 0
-		if (isElecting || m.mayReplaceLeader(group)) && !isCounted {
-			changes++
-			isCounted = true
-		}
-		// A member's forgotten connections include those of its clients.
-		reconnects = reconnects || m.has(client, forgotten) || m.has(m.leader, forgotten)
+// newFault returns the fault that begins at this moment, if there is one.
+func (m moment) newFault(before moment) (_ fault, isNew bool) {
+	if len(m.faults) <= len(before.faults) {
+		return fault{}, false
 	}
-	pause := time.Duration(changes) * (time.Second + 4*syncTime)
-	if reconnects {
-		pause += time.Second + syncTime
-	}
-	return pause
+	return m.faults[len(m.faults)-1], true
 }
 
-// mayReplaceLeader reports whether a fault or an operator gives the cluster a reason to change its leader.
-func (m moment) mayReplaceLeader(group []string) bool {
-	if m.leader == "" {
-		return false
+func (t timeline) hadRecently(condition func(moment) bool) bool {
+	for i := len(t) - 1; i >= 0; i-- {
+		if condition(t[i]) {
+			return true
+		}
+		if t[i].at < t[len(t)-1].at-aftermath {
+			break
+		}
 	}
-	isTransferring := slices.ContainsFunc(m.faults, func(f fault) bool { return f.kind == transfer })
+	return false
+}
+
+func (m moment) slowestSync(group []string) (slowest time.Duration) {
+	for _, member := range group {
+		slowest = max(slowest, m.syncTime(member))
+	}
+	return slowest
+}
+
+func (m moment) isTransferring() bool {
+	return slices.ContainsFunc(m.faults, func(f fault) bool { return f.kind == transfer })
+}
+
+// mayReplace reports whether a fault or an operator gives the cluster a reason to replace a leader.
+func (m moment) mayReplace(leader string, group []string) bool {
 	wasDisconnected := slices.ContainsFunc(group, func(member string) bool { return m.has(member, forgotten) })
-	faster := 0
+	muchFaster := 0
 	for _, member := range append(slices.Clone(m.voters), m.changing) {
-		if member != "" && !m.isDown(member) && m.syncTime(member) < m.syncTime(m.leader) {
-			faster++
+		if member != "" && !m.isDown(member) && 2*m.syncTime(member) < m.syncTime(leader) {
+			muchFaster++
 		}
 	}
-	return !slices.Contains(group, m.leader) || isTransferring || wasDisconnected || faster > len(m.voters)/2
+	isInGroup := slices.Contains(group, leader) && m.isConnectedMajority(group, leader)
+	return !isInGroup || m.isTransferring() || wasDisconnected || muchFaster > len(m.voters)/2
 }
 
 func subsets(list []string) (all [][]string) {

@@ -3,10 +3,11 @@
 //
 //	faults -> timeline -> cluster (processes, disks, links) <- workload (clients)
 //	             |                    |                           |
-//	          promise           recovery checks          invariants.History
+//	          promise     consensus and recovery checks   invariants.History
 //
-// A seed repeats its choices, but not the scheduling of goroutines. A paused member only loses
-// its network, because its goroutines and timers cannot be stopped. All clocks run at one rate.
+// A seed repeats its choices, and runs on one CPU with fixed request IDs. Raft's timers and Go's select
+// stay random, so a replay can still take another course. A paused member only loses its network,
+// because its goroutines and timers cannot be stopped. Clock rates apply to leases, but not to Raft.
 package stack
 
 import (
@@ -14,12 +15,15 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -32,9 +36,12 @@ var (
 )
 
 func TestOverlappingFaults(t *testing.T) {
-	failed := 0
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	played, withSnapshot, failed := 0, 0, 0
 	for seed := range explore.Seeds(t, 3) {
-		report := play(t, seed)
+		report, snapshots := play(t, seed)
+		played++
+		withSnapshot += min(snapshots, 1)
 		switch {
 		case report == "":
 		case *keepGoing:
@@ -44,6 +51,7 @@ func TestOverlappingFaults(t *testing.T) {
 			t.Error(report)
 		}
 	}
+	t.Logf("%d of %d seeds installed a snapshot", withSnapshot, played)
 	if failed > 0 {
 		t.Errorf("%d seeds failed", failed)
 	}
@@ -57,16 +65,17 @@ func ignoreStoppedRaft() {
 	}
 }
 
-// play runs one seed, and returns the report of its failure or "".
-func play(t *testing.T, seed uint64) (report string) {
+// play runs one seed. It returns the report of its failure or "", and how many snapshots members have installed.
+func play(t *testing.T, seed uint64) (report string, snapshots int) {
 	defer ignoreStoppedRaft()
+	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		defer w.close()
 		w.run()
-		report = w.report()
+		report, snapshots = w.report(), int(w.installed.Load())
 	})
-	return report
+	return report, snapshots
 }
 
 // world is one run. Only the test's goroutine injects faults and uses rand.
@@ -77,13 +86,16 @@ type world struct {
 	began   time.Time
 	dir     string
 	network *memnet.Network
+	latency time.Duration
 	history invariants.History
 	ctx     context.Context // ends the workload
 	cancel  context.CancelFunc
 	tasks   sync.WaitGroup // the workload
 	servers sync.WaitGroup
+	drifts  bool // hosts get clocks that run at different rates
 
 	cluster
+	consensus
 	injector
 	workload
 
@@ -96,13 +108,19 @@ type world struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir()}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
-	w.network = memnet.NewNetwork(pick(w.rand, 100*time.Microsecond, 500*time.Microsecond, 2*time.Millisecond))
+	w.latency = pick(w.rand, 100*time.Microsecond, 500*time.Microsecond, 2*time.Millisecond)
+	w.network = memnet.NewNetwork(w.latency)
 	return w
 }
 
 // run alternates between faults and recoveries, which may be partial except for the last.
 func (w *world) run() {
 	w.chooseFaults()
+	w.logSize = pick(w.rand, logSize{}, shortLog, tinyLog, tinyLog)
+	w.network.PacketTime = pick(w.rand, 0, time.Millisecond, 10*time.Millisecond)
+	if w.drifts = w.rand.IntN(2) == 0; w.drifts {
+		w.history.Rate = drift.Fast - 1 + 1e-4 // with room for rounding
+	}
 	w.startCluster(pick(w.rand, 3, 3, 5))
 	w.startWorkload()
 	w.advance(between(w.rand, time.Second, 4*time.Second))
@@ -127,24 +145,33 @@ func (w *world) run() {
 	w.checkHistory()
 }
 
+// clockRate returns the rate of a new host's clock.
+func (w *world) clockRate() float64 {
+	if !w.drifts {
+		return 1
+	}
+	return pick(w.rand, drift.Slow, 1, drift.Fast)
+}
+
 // tick is how often faults end and the leader is observed.
 const tick = 50 * time.Millisecond
 
 // advance lets time pass, unless the run has failed.
 func (w *world) advance(d time.Duration) { w.advanceUntil(d, nil) }
 
-// advanceUntil is advance, but returns early after a signal.
-func (w *world) advanceUntil(d time.Duration, signal <-chan struct{}) {
+// advanceUntil is advance, but returns true early after a signal.
+func (w *world) advanceUntil(d time.Duration, signal <-chan struct{}) bool {
 	for end := w.now() + d; w.now() < end && !w.failed(); {
 		select {
 		case <-time.After(min(tick, end-w.now())):
 		case <-signal:
-			return
+			return true
 		}
 		w.endFaults(func(f fault) bool { return f.until <= w.now() })
 		w.reconcile()
 		w.continueReplacement()
 	}
+	return false
 }
 
 func (w *world) close() {
@@ -209,6 +236,9 @@ func shuffled[T any](r *rand.Rand, list []T) (result []T) {
 func between(r *rand.Rand, least, most time.Duration) time.Duration {
 	return (least + time.Duration(r.Int64N(int64(most-least)))).Truncate(time.Millisecond)
 }
+
+// realTime converts a duration on a clock with the given rate.
+func realTime(d time.Duration, rate float64) time.Duration { return time.Duration(float64(d) / rate) }
 
 // sleep returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {

@@ -22,6 +22,8 @@ const (
 	paused      kind = "pause"
 	partition   kind = "partition"        // between members
 	clientCut   kind = "client partition" // between a client and members
+	lossy       kind = "packet loss"      // between members, or between a client and members
+	reset       kind = "reset connections"
 	forgotten   kind = "forgotten connections"
 	transfer    kind = "transfer"
 	replacement kind = "replacement"
@@ -61,24 +63,14 @@ func (f fault) String() string {
 type moment struct {
 	at       time.Duration
 	faults   []fault
-	leader   string   // of the highest term; "" for none
+	leader   string   // of the highest term that has one; "" for none
+	term     uint64   // the highest that a member has reached
 	voters   []string // without changing
 	changing string   // a member that is being added or removed, and so may be a voter
 }
 
 // timeline is in order of time.
 type timeline []moment
-
-// during returns the moments that overlap a period.
-func (t timeline) during(from, to time.Duration) timeline {
-	for len(t) > 1 && t[1].at <= from {
-		t = t[1:]
-	}
-	for len(t) > 1 && t[len(t)-1].at > to {
-		t = t[:len(t)-1]
-	}
-	return t
-}
 
 func (m moment) has(host string, kinds ...kind) bool {
 	return slices.ContainsFunc(m.faults, func(f fault) bool { return f.host == host && slices.Contains(kinds, f.kind) })
@@ -98,8 +90,11 @@ func (m moment) link(from, to string) memnet.Link {
 	state := memnet.Up
 	for _, f := range m.faults {
 		atEitherEnd := f.host == from || f.host == to
+		isCut := slices.Contains(f.cuts, link{from, to})
 		switch {
-		case slices.Contains(f.cuts, link{from, to}), f.kind == powerCut && atEitherEnd:
+		case isCut && f.kind == lossy:
+			state = max(state, memnet.Lossy)
+		case isCut, f.kind == powerCut && atEitherEnd:
 			return memnet.Down
 		case f.kind == paused && atEitherEnd:
 			state = memnet.Stalled

@@ -18,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/clientnet"
+	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 )
 
@@ -31,14 +32,16 @@ type workload struct {
 	watchers    []*watcher
 	division    division
 	recorder    recorder
-	sending     chan struct{} // see announceRequest
+	sending     chan struct{} // signaled just before a script sends a request
 }
 
 // user is a client on a host of its own.
 type user struct {
 	*client.Client
-	host string
-	id   int
+	host  string
+	id    int
+	clock clockwork.Clock
+	rate  float64 // of the clock
 	*traffic
 }
 
@@ -85,13 +88,15 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 			return sockets.DialContext(ctx, network, cmp.Or(behindName[address], address))
 		},
 	}
-	c, err := client.New(endpoints, client.WithClock(clockwork.NewRealClock()), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
+	rate := w.clockRate()
+	clock := drift.Clock(rate)
+	c, err := client.New(endpoints, client.WithClock(clock), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
 		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}))
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.clients = append(w.clients, c)
-	return user{c, host, len(w.clients), counts}
+	return user{c, host, len(w.clients), clock, rate, counts}
 }
 
 func (w *world) startWorkload() {
@@ -134,19 +139,35 @@ func (w *world) startWorkload() {
 	}
 }
 
+var errRunDeadline = errors.New("distlock run would have stopped its command")
+
 // hold acquires a lock again and again, and holds it for a random time of up to longest.
 func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Duration) {
 	for sleep(w.ctx, between(r, 0, time.Second)) {
 		var held atomic.Pointer[client.Lock]
-		var renewed atomic.Int64 // when the last acknowledged renewal was sent
+		var renewed atomic.Int64 // when the last acknowledged renewal was sent; 0 before the first
+		// checkGap checks the time since then against a deadline, in twelfths of the TTL.
+		checkGap := func(twelfths time.Duration, cause error) {
+			l := loss{client: u.host, ttl: realTime(ttl, u.rate), renewed: time.Duration(renewed.Load())}
+			l.at = l.renewed + l.ttl*twelfths/12
+			isLost := twelfths == clientDeadline
+			if isLost || l.renewed > 0 && l.at < w.now() {
+				w.checkLoss(l, name, cause)
+			}
+		}
 		onRenew := func(deadline time.Time) {
-			if lock := held.Load(); lock != nil {
-				sent := deadline.Sub(w.began) - (ttl - ttl/6)
-				renewed.Store(int64(sent))
-				w.recordRenewal(lock.LeaseID(), sent, ttl)
-				if lock.Err() == nil {
-					w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Believes, Who: u.id, Token: uint64(lock.Token()), Locks: []string{name}, Until: sent + ttl})
-				}
+			lock := held.Load()
+			if lock == nil {
+				return
+			}
+			checkGap(runDeadline, errRunDeadline)
+			until := w.now() + realTime(u.clock.Until(deadline), u.rate)
+			sent := until - realTime(ttl-ttl/6, u.rate)
+			renewed.Store(int64(sent))
+			w.recordRenewal(lock.LeaseID(), sent, ttl)
+			if lock.Err() == nil {
+				until = max(until, sent+realTime(ttl, 1+w.history.Rate)) // the server has promised that much
+				w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Believes, Who: u.id, Token: uint64(lock.Token()), Locks: []string{name}, Until: until})
 			}
 		}
 		asked := w.now()
@@ -166,7 +187,7 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 		}
 		select {
 		case <-lock.Done():
-			w.checkLoss(loss{client: u.host, ttl: ttl, renewed: time.Duration(renewed.Load()), at: w.now()}, name, lock.Err())
+			checkGap(clientDeadline, lock.Err())
 		case <-time.After(between(r, 0, longest)):
 		case <-w.ctx.Done():
 		}
@@ -207,21 +228,13 @@ func (w *world) renewByHand(r *rand.Rand, u user) {
 		var requests sync.WaitGroup
 		for i, chosen := range round {
 			if i == announced {
-				w.announceRequest()
+				signal(w.sending)
 			}
 			requests.Go(func() { w.keepAlive(u, chosen) })
 			sleep(w.ctx, between(r, 0, 100*time.Millisecond))
 		}
 		requests.Wait()
 		sleep(w.ctx, next-w.now())
-	}
-}
-
-// announceRequest wakes the injector, if it waits for a request.
-func (w *world) announceRequest() {
-	select {
-	case w.sending <- struct{}{}:
-	default:
 	}
 }
 

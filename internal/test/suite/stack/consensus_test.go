@@ -1,0 +1,127 @@
+package stack
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/replica/datadir"
+)
+
+// consensus is the part of the world that checks Raft's promises at the moment they break. A client
+// would suffer only after a second fault.
+type consensus struct {
+	installed  atomic.Int64 // snapshots that members have received from a leader
+	leaderTerm uint64       // of the latest leader; only the test's goroutine uses it
+
+	mu        sync.Mutex
+	synced    map[logPosition]uint64 // the term of each entry on a disk
+	committed []uint64               // the term of each committed entry, from index 1
+}
+
+type logPosition struct {
+	member string
+	index  uint64
+}
+
+// recordedLog is a log below its virtual disk, so it sees entries once they are synced.
+type recordedLog struct {
+	raft.LogStore
+	w *world
+	p *process
+}
+
+func (l recordedLog) StoreLogs(entries []*raft.Log) error {
+	if err := l.LogStore.StoreLogs(entries); err != nil || l.p.dead.Load() {
+		return err
+	}
+	c := &l.w.consensus
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.synced == nil {
+		c.synced = make(map[logPosition]uint64)
+	}
+	for _, entry := range entries {
+		c.synced[logPosition{l.p.member, entry.Index}] = entry.Term
+	}
+	return nil
+}
+
+// DeleteRange fails the run if it deletes a committed entry that is in no snapshot.
+func (l recordedLog) DeleteRange(first, last uint64) error {
+	if l.p.dead.Load() {
+		return l.LogStore.DeleteRange(first, last)
+	}
+	c, snapshot := &l.w.consensus, l.p.snapshotIndex()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for index := max(first, snapshot+1); index <= last; index++ {
+		at := logPosition{l.p.member, index}
+		if index <= uint64(len(c.committed)) && c.synced[at] == c.committed[index-1] {
+			l.w.failf("SAFETY: %s deletes the committed entry %d, and its snapshot ends at %d", l.p.member, index, snapshot)
+		}
+		delete(c.synced, at)
+	}
+	return l.LogStore.DeleteRange(first, last)
+}
+
+// snapshotIndex returns the last entry of the newest snapshot on the disk, or 0.
+func (p *process) snapshotIndex() (newest uint64) {
+	entries, _ := os.ReadDir(filepath.Join(p.dir, datadir.SnapshotsDir))
+	for _, entry := range entries {
+		var term, index uint64
+		if _, err := fmt.Sscanf(entry.Name(), "%d-%d-", &term, &index); err == nil && !strings.HasSuffix(entry.Name(), datadir.Unfinished) {
+			newest = max(newest, index)
+		}
+	}
+	return newest
+}
+
+// checkCommits fails unless the entries that a process is the first to commit are on a majority of disks.
+// It runs before their results are sent. While a member is replaced, it accepts either majority.
+func (w *world) checkCommits(p *process) {
+	r := p.replica.Load()
+	if r == nil || p.dead.Load() {
+		return
+	}
+	c, now := &w.consensus, w.current()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for index := uint64(len(c.committed) + 1); index <= r.CommitIndex(); index++ {
+		term := c.synced[logPosition{p.member, index}]
+		var disks []string
+		for _, name := range append([]string{now.changing}, now.voters...) {
+			if term != 0 && c.synced[logPosition{name, index}] == term {
+				disks = append(disks, name)
+			}
+		}
+		if len(disks) <= len(now.voters)/2 {
+			w.failf("SAFETY: %s has committed entry %d, which is only on the disks of %v", p.member, index, disks)
+		}
+		c.committed = append(c.committed, term)
+	}
+}
+
+// checkDeposedLeaders asks each member that still leads in a term before the latest leader's to confirm
+// a renewal. Clients rarely ask in that short time.
+func (w *world) checkDeposedLeaders(leaderTerm uint64) {
+	w.leaderTerm = max(w.leaderTerm, leaderTerm)
+	for _, m := range w.members {
+		r := m.replica()
+		if r == nil || r.Followed() == nil {
+			continue
+		}
+		if term, latest := r.Term(), w.leaderTerm; term < latest {
+			r.Confirm(term, func(err error) {
+				if err == nil {
+					w.failf("SAFETY: %s confirms a renewal in term %d, although term %d has a leader", m.name, term, latest)
+				}
+			})
+		}
+	}
+}
