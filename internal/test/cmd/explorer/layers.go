@@ -46,10 +46,7 @@ const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
 var layers = append([]layer{
 	// In virtual time: seeds replay exactly.
 	test("simulation", 20, time.Minute, "internal/test/suite/simulation", "TestSeeds"),
-	test("shipped", 10, time.Minute, "internal/test/suite/simulation", "TestShippedClients"),
 	test("simulation five", 8, time.Minute, "internal/test/suite/simulation", "TestFiveMembers"),
-	test("shipped five", 4, time.Minute, "internal/test/suite/simulation", "TestShippedClientsWithFiveMembers"),
-	test("clients", 4, time.Minute, "internal/test/suite/simulation", "TestRealClients"),
 	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
@@ -59,7 +56,7 @@ var layers = append([]layer{
 	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
 	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
 	test("disks", 6, time.Minute, "internal/replica", "TestRandomDisks"),
-	test("stack", 25, time.Minute, "internal/test/suite/stack", "TestOverlappingFaults"),
+	test("stack", 43, time.Minute, "internal/test/suite/stack", "TestOverlappingFaults"),
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
 	test("believe five", 12, time.Minute, "internal/test/suite/faults", "TestFiveMembers"),

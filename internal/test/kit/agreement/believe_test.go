@@ -119,7 +119,7 @@ func (p party) Tell(agreement.Order) error           { return nil }
 func (p party) Reports() ([]agreement.Report, error) { return p, nil }
 
 // TestTwice checks that Twice detects a hold that the server lacks and a violation that a
-// client reports, and that it does not count an unreachable server as agreeing.
+// client reports, and that it skips the comparison if the server is unreachable.
 func TestTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, _, observer := serve(t)
@@ -128,20 +128,19 @@ func TestTwice(t *testing.T) {
 		fine, broken := party{{}}, party{{Faults: []string{"a promise"}}}
 		wrong := party{{Holds: []agreement.Hold{{Name: "a", Token: 1}}}}
 		for _, x := range []struct {
-			what     string
-			ctx      context.Context
-			party    party
-			compared bool
-			fails    bool
+			what  string
+			ctx   context.Context
+			party party
+			fails bool
 		}{
-			{"they agree", ctx, fine, true, false},
-			{"not held", ctx, wrong, true, true},
-			{"a broken promise", ctx, broken, false, true},
-			{"unreachable", gone, wrong, false, false},
-			{"unreachable, with a broken promise", gone, broken, false, true},
+			{"they agree", ctx, fine, false},
+			{"not held", ctx, wrong, true},
+			{"a broken promise", ctx, broken, true},
+			{"unreachable", gone, wrong, false},
+			{"unreachable, with a broken promise", gone, broken, true},
 		} {
-			if compared, err := agreement.Twice(x.ctx, observer, x.party); compared != x.compared || (err != nil) != x.fails {
-				t.Errorf("%s: compared = %v, err = %v", x.what, compared, err)
+			if err := agreement.Twice(x.ctx, observer, x.party); (err != nil) != x.fails {
+				t.Errorf("%s: err = %v, want an error: %v", x.what, err, x.fails)
 			}
 		}
 	})

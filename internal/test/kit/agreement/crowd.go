@@ -1,7 +1,7 @@
 // Package agreement checks that real clients and the server agree on which locks are held. A
 // Crowd uses package client to acquire, hold, lose and release locks in every supported way,
-// and Compare compares its view with the server's. The caller injects the faults, either in a
-// simulation or with real processes behind a proxy.
+// and Compare compares its view with the server's. The caller injects the faults, for example with
+// real processes behind a proxy.
 package agreement
 
 import (

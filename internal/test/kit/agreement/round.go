@@ -52,21 +52,20 @@ func (list Crowds) Reports() (reports []Report, err error) {
 }
 
 // Twice reads the server's state while the crowds work. It returns an error if the server
-// lacks a hold that a crowd considered held throughout the read. The server may be
-// unreachable, so compared reports whether the read succeeded. Callers must check that it
-// succeeds at least occasionally.
-func Twice(ctx context.Context, observer *client.Client, party Party) (compared bool, err error) {
+// lacks a hold that a crowd considered held throughout the read. If the server is
+// unreachable, it reports only the violations that the crowds found themselves.
+func Twice(ctx context.Context, observer *client.Client, party Party) error {
 	d, _, err := compareOnce(ctx, observer, party, false)
 	var unread *unreadError
 	switch {
 	case errors.As(err, &unread):
-		return false, nil
+		return nil
 	case err != nil:
-		return false, err
+		return err
 	case len(d.Twice) > 0:
-		return true, errors.New(Difference{Twice: d.Twice}.String())
+		return errors.New(Difference{Twice: d.Twice}.String())
 	}
-	return true, nil
+	return nil
 }
 
 // unreadError means that the server's state could not be read.

@@ -147,7 +147,7 @@ func (p *workers) workload() workload {
 		monitor: func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			if _, err := agreement.Twice(p.t.Context(), reader, p); err != nil {
+			if err := agreement.Twice(p.t.Context(), reader, p); err != nil {
 				p.t.Errorf("under faults: %v", err)
 			}
 		},

@@ -66,17 +66,21 @@ type node struct {
 	nonvoter                bool // it was removed, and has not been promoted since
 
 	// These fields belong to the current incarnation.
-	store    *lease.Store
-	manager  *lease.Manager
-	log      *log
-	stop     context.CancelFunc
-	ended    chan struct{}
-	applied  uint64
-	endpoint *endpoint // serves real clients; guarded by live.mu
+	store   *lease.Store
+	manager *lease.Manager
+	log     *log
+	stop    context.CancelFunc
+	ended   chan struct{}
+	applied uint64
 
 	snapshot      []byte
 	snapshotIndex uint64
 }
+
+// nodeAddress is the format of a leader hint.
+const nodeAddress = "10.0.0.%d:50051"
+
+func (n *node) address() string { return fmt.Sprintf(nodeAddress, n.id) }
 
 func newCluster(w *World) *cluster {
 	return &cluster{w: w, rng: w.rng(2), overlapCounts: map[string]int{}}
@@ -139,9 +143,6 @@ func (n *node) start() {
 		manager.Run(ctx)
 		close(ended)
 	}(n.ended)
-	if n.w.live != nil {
-		n.w.live.serve(n)
-	}
 }
 
 // crash stops the node and discards everything that is not on disk.
@@ -152,9 +153,6 @@ func (n *node) crash() {
 	n.up, n.paused, n.deferred = false, false, nil
 	n.incarnation.Add(1)
 	n.stop()
-	if n.w.live != nil {
-		n.w.live.disconnect(n)
-	}
 	n.w.note(n.id, "crashed")
 	if n.c.leader == n {
 		n.c.resolveInFlight(n)
@@ -492,7 +490,7 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 			})
 		}
 	case 5, 6: // process pause
-		n.pause()
+		n.paused = n.up
 		later(n.resume)
 	case 7, 8: // partition
 		n.partitioned = true
@@ -553,21 +551,11 @@ func (n *node) restart() {
 	}
 }
 
-func (n *node) pause() {
-	n.paused = n.up
-	if n.w.live != nil && n.up {
-		n.w.live.freeze(n, true)
-	}
-}
-
 func (n *node) resume() {
 	if !n.paused {
 		return
 	}
 	n.paused = false
-	if n.w.live != nil {
-		n.w.live.freeze(n, false)
-	}
 	n.w.note(n.id, "resumed")
 	list := n.deferred
 	n.deferred = nil
@@ -639,9 +627,6 @@ func (c *cluster) shutDown() {
 			n.catchUp(uint64(len(c.entries)))
 			n.stop()
 			<-n.ended
-			if c.w.live != nil {
-				c.w.live.disconnect(n)
-			}
 		}
 	}
 }
@@ -655,7 +640,6 @@ type log struct {
 
 	mu      sync.Mutex
 	term    uint64 // the term in which the node considers itself leader, or 0
-	known   leadership
 	pending []*proposal
 	count   uint64
 }
@@ -692,7 +676,6 @@ func (l *log) leads() bool {
 func (l *log) lead(term uint64) {
 	l.mu.Lock()
 	l.term = term
-	l.known.change("")
 	l.mu.Unlock()
 	l.fail()
 	l.notify(lease.Leadership{Leader: true, Term: term})
@@ -703,7 +686,6 @@ func (l *log) lead(term uint64) {
 func (l *log) loseLeadership(hint string) {
 	l.mu.Lock()
 	l.term = 0
-	l.known.change(hint)
 	l.mu.Unlock()
 	if l.notifyAt > l.n.w.time() || l.n.rng.IntN(2) == 0 {
 		l.fail()
@@ -743,7 +725,6 @@ func (l *log) fail() {
 
 // Propose implements lease.Log.
 func (l *log) Propose(b machine.Batch, done func(machine.Outcome, error)) {
-	defer l.n.w.lockScheduler()()
 	l.mu.Lock()
 	term := l.term
 	p := &proposal{term: term, data: machine.AppendBatch(nil, &b), done: done}
@@ -800,7 +781,6 @@ func (l *log) tryCommit(p *proposal, key uint64) bool {
 
 // Confirm implements lease.Log. It takes one round trip to the voters.
 func (l *log) Confirm(term uint64, done func(error)) {
-	defer l.n.w.lockScheduler()()
 	n, c := l.n, l.n.c
 	if len(c.nodes) == 1 {
 		done(nil)

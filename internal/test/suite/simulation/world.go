@@ -32,15 +32,9 @@ type World struct {
 	history   *invariants.History
 	faultFree bool // the run has no faults, so that it measures expiry lag
 
-	// stepMu is held while a task runs. Goroutines other than the scheduler hold it while
-	// they access the scheduler's state.
-	stepMu sync.Mutex
-	live   *live // nil if the run uses simulated clients
-
 	mu    sync.Mutex
 	queue queue
 	begin time.Time
-	wake  chan struct{} // capacity 1; signals that an earlier task may have been queued
 	// quiet is set once the faults have ended, and closing once clients must stop starting
 	// new operations.
 	quiet, closing bool
@@ -60,10 +54,6 @@ const (
 	settleAtMost = 120 // seconds to wait for the last client to finish
 )
 
-func newWorld(seed uint64) *World {
-	return &World{seed: seed, begin: time.Now(), wake: make(chan struct{}, 1)}
-}
-
 // Size selects the number of nodes in a run.
 type Size int
 
@@ -74,7 +64,7 @@ const (
 
 // Run simulates a seed. It must be called inside a synctest bubble.
 func Run(seed uint64, size Size) *World {
-	w := newWorld(seed)
+	w := &World{seed: seed, begin: time.Now()}
 	r := w.rng(1)
 	w.faultFree = r.IntN(8) == 0
 	w.history = &invariants.History{Lag: 25 * time.Millisecond, Heal: 2*maxElectionTimeout + maxTTL*11/10 + time.Second}
@@ -273,12 +263,6 @@ func (w *World) after(d time.Duration, key uint64, fn func() bool) {
 	w.mu.Lock()
 	heap.Push(&w.queue, h)
 	w.mu.Unlock()
-	if w.live != nil {
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
-	}
 }
 
 // advance runs all tasks that are due up to the given time.
@@ -291,41 +275,16 @@ func (w *World) advance(until time.Duration) {
 			next = w.queue[0].at
 		}
 		w.mu.Unlock()
-		switch {
-		case !w.sleepUntil(next):
-			continue
-		case !due:
+		time.Sleep(next - w.time())
+		if !due {
 			return
 		}
 		w.mu.Lock()
 		h := heap.Pop(&w.queue).(task)
 		w.mu.Unlock()
-		w.stepMu.Lock()
-		did := h.fn()
-		w.stepMu.Unlock()
-		if did {
+		if h.fn() {
 			w.Steps++
 			synctest.Wait()
 		}
-	}
-}
-
-// sleepUntil sleeps until at. It returns false if a newly queued task interrupts the sleep.
-func (w *World) sleepUntil(at time.Duration) bool {
-	d := at - w.time()
-	if d <= 0 {
-		return true
-	}
-	if w.live == nil {
-		time.Sleep(d)
-		return true
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-w.wake:
-		return false
 	}
 }

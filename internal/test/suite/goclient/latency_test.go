@@ -1,4 +1,4 @@
-package simulation_test
+package goclient
 
 import (
 	"context"
@@ -10,9 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/server"
-	"github.com/distlock/distlock/internal/test/kit/drift"
-	"github.com/distlock/distlock/internal/test/suite/simulation"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/internal/test/kit/nettest"
 )
 
 // TestHighLatencyClient checks that a client with 400 ms of latency in each direction can wait
@@ -24,35 +23,29 @@ func TestHighLatencyClient(t *testing.T) {
 }
 
 func testHighLatency(t *testing.T, unary bool) {
-	const near, far = 1, 2
-	link := simulation.NewLink(1)
-	link.Slow(far, 400*time.Millisecond)
-	srv, err := server.New(server.Config{Listener: link, InMemory: true, Clock: drift.Clock(1)})
-	if err != nil {
-		t.Fatal(err)
+	ctx, address := t.Context(), memnet.Address()
+	serveAt(t, address, "")
+	// The waiter reaches a proxy over a slow network. Faulty.Slow would delay each chunk in turn, and so add up the delays.
+	slow := memnet.NewNetwork(400 * time.Millisecond)
+	listen := func(network, _ string) (net.Listener, error) {
+		return slow.Start("proxy").Listen(network, slow.Address("proxy").String())
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Run(ctx) }()
-	dial := func(who int) *client.Client {
-		opts := []client.Option{client.WithClock(drift.Clock(1)), client.WithDialOptions(grpc.WithContextDialer(
-			func(ctx context.Context, _ string) (net.Conn, error) { return link.Dial(ctx, who) }))}
-		if unary {
-			opts = append(opts, client.WithUnary())
-		}
-		c, err := client.New([]string{"10.0.0.1:50051"}, opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return c
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		return slow.Start("waiter").DialContext(ctx, "tcp", address)
 	}
-	holder, waiter := dial(near), dial(far)
+	far := nettest.Network{Listen: listen, Dial: memnet.DialContext}.Faulty(t, address)
+	opts := []client.Option{client.WithOnWarning(func(client.Warning) {})}
+	if unary {
+		opts = append(opts, client.WithUnary())
+	}
+	holder := clientOf(t, address, opts...)
+	waiter := clientOf(t, far.Address(address), append(opts, client.WithDialOptions(grpc.WithContextDialer(dial)))...)
 	for i := range 10 {
 		held, err := holder.Acquire(ctx, "a")
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(2*time.Second, func() { link.Reset(far) })
+		time.AfterFunc(2*time.Second, far.Reset)
 		time.AfterFunc(2*time.Second+time.Duration(i)*200*time.Millisecond, func() { held.Release(ctx) })
 		waitCtx, stop := context.WithTimeout(ctx, time.Minute)
 		l, err := waiter.Acquire(waitCtx, "a", client.TTL(3*time.Second))
@@ -79,7 +72,7 @@ func testHighLatency(t *testing.T, unary bool) {
 			waiter.Acquire(hopeless, "a", client.TTL(900*time.Millisecond))
 		}()
 		time.Sleep(2 * time.Second)
-		link.Reset(far)
+		far.Reset()
 		time.Sleep(time.Second)
 		held.Release(ctx)
 		waitCtx, cancelWait := context.WithTimeout(ctx, 10*time.Second)
@@ -91,11 +84,4 @@ func testHighLatency(t *testing.T, unary bool) {
 		stop()
 		<-done
 	}
-	holder.Close()
-	waiter.Close()
-	cancel()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
-	time.Sleep(10 * time.Second) // let traffic in flight arrive
 }
