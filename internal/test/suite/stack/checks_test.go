@@ -47,7 +47,7 @@ func (s subscriber) Restored(*machine.View) {
 
 func (s subscriber) Applied(events []lease.Event) {
 	w := s.w
-	w.checkCommits(s.p)
+	w.checkCommit(s.p)
 	w.recorder.mu.Lock()
 	defer w.recorder.mu.Unlock()
 	for _, e := range events {
@@ -154,6 +154,9 @@ func (w *world) checkRecovery(majority []string) {
 	for deadline := w.now() + recoveryTime; w.now() < deadline && !w.failed(); {
 		w.advance(500 * time.Millisecond)
 		if problem = w.recoveryProblem(first.Load(), majority == nil); problem == "" {
+			problem = w.socketProblem(majority)
+		}
+		if problem == "" {
 			break
 		}
 	}

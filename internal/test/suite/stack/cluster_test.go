@@ -49,6 +49,7 @@ var (
 type member struct {
 	name         string
 	client, peer netip.AddrPort
+	http         netip.AddrPort
 	join         string // the client address that it joins through
 	inService    bool   // it should run, unless a fault prevents that
 	starts       int
@@ -83,7 +84,8 @@ func (w *world) startCluster(size int) {
 	var voters []string
 	for i := range count {
 		name := fmt.Sprint("n", i+1)
-		m := &member{name: name, client: w.network.Address(name), peer: w.network.Address(name), inService: i < size, clockRate: w.clockRate()}
+		m := &member{name: name, client: w.network.Address(name), peer: w.network.Address(name), http: w.network.Address(name)}
+		m.inService, m.clockRate = i < size, w.clockRate()
 		w.members = append(w.members, m)
 		if m.inService {
 			voters, w.initialPeers[name] = append(voters, name), m.peer.String()
@@ -142,7 +144,7 @@ func (w *world) start(m *member) {
 	m.process = p
 	cfg := server.Config{
 		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: p.dir, SegmentBytes: cmp.Or(w.logSize.segmentBytes, 64<<10),
-		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join,
+		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join, HTTPAddress: m.http.String(),
 		Listen: p.sockets.Listen, Dial: p.sockets.DialContext, Logger: w.logger(fmt.Sprint(m.name, "#", m.starts+1)),
 		Clock: &busyClock{Clock: drift.Clock(m.clockRate), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }},
 	}

@@ -21,7 +21,7 @@ type consensus struct {
 
 	mu        sync.Mutex
 	synced    map[logPosition]uint64 // the term of each entry on a disk
-	committed []uint64               // the term of each committed entry, from index 1
+	committed []uint64               // the term of each committed entry, from index 1; 0 if it is unknown
 }
 
 type logPosition struct {
@@ -62,7 +62,8 @@ func (l recordedLog) DeleteRange(first, last uint64) error {
 	defer c.mu.Unlock()
 	for index := max(first, snapshot+1); index <= last; index++ {
 		at := logPosition{l.p.member, index}
-		if index <= uint64(len(c.committed)) && c.synced[at] == c.committed[index-1] {
+		isCommitted := index <= uint64(len(c.committed)) && c.synced[at] == c.committed[index-1]
+		if isCommitted && c.synced[at] != 0 {
 			l.w.failf("SAFETY: %s deletes the committed entry %d, and its snapshot ends at %d", l.p.member, index, snapshot)
 		}
 		delete(c.synced, at)
@@ -82,28 +83,30 @@ func (p *process) snapshotIndex() (newest uint64) {
 	return newest
 }
 
-// checkCommits fails unless the entries that a process is the first to commit are on a majority of disks.
-// It runs before their results are sent. While a member is replaced, it accepts either majority.
-func (w *world) checkCommits(p *process) {
+// checkCommit fails unless an entry that a process is the first to commit is on a majority of disks, and with it
+// all earlier ones. It runs before the results are sent. While a member is replaced, it accepts either majority.
+func (w *world) checkCommit(p *process) {
 	r := p.replica.Load()
 	if r == nil || p.dead.Load() {
 		return
 	}
-	c, now := &w.consensus, w.current()
+	c, now, last := &w.consensus, w.current(), r.CommitIndex()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for index := uint64(len(c.committed) + 1); index <= r.CommitIndex(); index++ {
-		term := c.synced[logPosition{p.member, index}]
-		var disks []string
-		for _, name := range append([]string{now.changing}, now.voters...) {
-			if term != 0 && c.synced[logPosition{name, index}] == term {
-				disks = append(disks, name)
-			}
+	if last <= uint64(len(c.committed)) {
+		return
+	}
+	for index := uint64(len(c.committed) + 1); index <= last; index++ {
+		c.committed = append(c.committed, c.synced[logPosition{p.member, index}])
+	}
+	var disks []string
+	for _, name := range append([]string{now.changing}, now.voters...) {
+		if term := c.synced[logPosition{name, last}]; term != 0 && term == c.committed[last-1] {
+			disks = append(disks, name)
 		}
-		if len(disks) <= len(now.voters)/2 {
-			w.failf("SAFETY: %s has committed entry %d, which is only on the disks of %v", p.member, index, disks)
-		}
-		c.committed = append(c.committed, term)
+	}
+	if len(disks) <= len(now.voters)/2 {
+		w.failf("SAFETY: %s has committed entry %d, which is only on the disks of %v", p.member, last, disks)
 	}
 }
 

@@ -32,6 +32,7 @@ type workload struct {
 	watchers    []*watcher
 	division    division
 	recorder    recorder
+	socketUsers socketUsers
 	sending     chan struct{} // signaled just before a script sends a request
 }
 
@@ -126,6 +127,10 @@ func (w *world) startWorkload() {
 	if pause := pick(w.rand, 0, 0, 500*time.Millisecond, 3*time.Second); pause > 0 { // without it, the disks are idle
 		spawn(func(r *rand.Rand) { w.hold(r, rival, "busy", 10*time.Second, pause) })
 		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", 10*time.Second, pause) })
+		for _, host := range []string{"socket1", "socket2"} {
+			w.clientHosts = append(w.clientHosts, host)
+			spawn(func(r *rand.Rand) { w.useSocket(r, host) })
+		}
 	}
 	spawn(func(r *rand.Rand) { w.renewByHand(r, script) })
 	for i := range 3 {
