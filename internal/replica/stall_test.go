@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/lease/machine"
 	"github.com/distlock/distlock/lease"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
@@ -333,4 +334,39 @@ func TestRankSuccessors(t *testing.T) {
 			t.Errorf("%s: ranking = %q, want %q", name, got, row.want)
 		}
 	}
+}
+
+// TestProposeDoesNotWaitForRaftsQueue fills that queue with the barriers of refused transfers.
+func TestProposeDoesNotWaitForRaftsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		l := s.leader()
+		s.setAll(hangs)
+		for range 30 {
+			if _, err := l.TransferLeadership(""); err == nil {
+				t.Fatal("a transfer succeeded although all disks hang")
+			}
+		}
+		result := make(chan error, 1)
+		elapsed.AtMost(t, 0, "Propose", func() {
+			l.Propose(machine.Batch{Commands: []machine.Command{&machine.Declare{Name: "d"}}}, func(_ machine.Outcome, err error) { result <- err })
+		})
+		s.repairAll()
+		if err := <-result; err != nil {
+			t.Errorf("the proposal's result after the disks have recovered = %v, want nil", err)
+		}
+	})
+}
+
+// TestAbandonedProposalIsNotSubmitted checks that a hung leader drops what raft has not seen. Its manager
+// could lead again by the time that the proposal commits, and would miss its events.
+func TestAbandonedProposalIsNotSubmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCluster(t, 1, nil).leader()
+		abandoned := make(chan struct{})
+		close(abandoned)
+		if err := l.proposer.submit(&proposal{entry: machine.AppendBatch(nil, &machine.Batch{}), abandoned: abandoned}).Error(); err == nil {
+			t.Error("raft has committed an abandoned proposal")
+		}
+	})
 }

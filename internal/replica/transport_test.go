@@ -63,3 +63,29 @@ func TestMessagesAreLimitedBeforeSending(t *testing.T) {
 		}
 	})
 }
+
+// TestLateTimeoutNowIsIgnored delivers the message of a transfer that its sender has given up.
+func TestLateTimeoutNowIsIgnored(t *testing.T) {
+	for name, alter := range map[string]func(*Config){"this build": nil, "an older build": olderBuild} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, alter)
+				l := c.leader()
+				c.waitConverged(l)
+				term, follower := l.Term(), c.nodes[c.others(l)[0]]
+				pairs := [][2]*node{{follower, l}, {c.third(l, follower), follower}} // from former leaders
+				if alter == nil {
+					pairs = append(pairs, [2]*node{l, follower})
+				}
+				for _, pair := range pairs {
+					from, to := pair[0], pair[1]
+					_ = from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}, &raft.TimeoutNowResponse{})
+					time.Sleep(time.Second)
+					if !l.leadsIn(term) {
+						t.Fatalf("a late TimeoutNow from %s to %s has deposed %s", from.nodeID, to.nodeID, l.nodeID)
+					}
+				}
+			})
+		})
+	}
+}
