@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // inbox passes the other members' messages to raft's loop, and adds the elector's. Heartbeats bypass it.
@@ -115,20 +113,6 @@ func (in *inbox) vote(rpc raft.RPC) {
 		in.node.canvass.setVoted(vote.Term, time.Now())
 	}
 	rpc.Respond(response, err)
-}
-
-// takeOver delivers a TimeoutNow, unless it is late. The message has no term, and would depose any leader.
-func (in *inbox) takeOver(request *raft.TimeoutNowRequest) (any, error) {
-	sender := peer.Endpoint{ID: raft.ServerID(request.ID), Address: string(request.Addr)}
-	_, leader := in.node.raft.LeaderWithID()
-	isCurrent := sender.ID == leader // a guess, for a sender that does not respond or runs an older build
-	if about, err := in.node.peers.About(sender, in.node.cfg.ElectionTimeout/4); err == nil && about.Successor != nil {
-		isCurrent = about.GetSuccessor() == string(in.node.self)
-	}
-	if !isCurrent {
-		return nil, errObsolete
-	}
-	return in.call(request, nil)
 }
 
 // inject gives raft a message from this node. It returns false if raft is busy, because the reason for

@@ -11,8 +11,8 @@ import (
 
 	"github.com/distlock/distlock/internal/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
-	"github.com/distlock/distlock/lease/machine"
 	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
@@ -367,6 +367,37 @@ func TestAbandonedProposalIsNotSubmitted(t *testing.T) {
 		close(abandoned)
 		if err := l.proposer.submit(&proposal{entry: machine.AppendBatch(nil, &machine.Batch{}), abandoned: abandoned}).Error(); err == nil {
 			t.Error("raft has committed an abandoned proposal")
+		}
+	})
+}
+
+// TestHungFollowersDoNotWaitTwice loses the leader while its followers' disks hang. The election timeout has
+// passed by the time that they recover.
+func TestHungFollowersDoNotWaitTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		old := s.leader()
+		for _, id := range s.others(old) {
+			s.hang(s.nodes[id])
+		}
+		s.net.set(true, bothDirections(old.nodeID, s.others(old)...)...)
+		time.Sleep(5 * time.Second)
+		s.repairAll()
+		s.awaitCommit(DefaultElectionTimeout*3/4, old)
+	})
+}
+
+// TestSuccessorWithSlowDiskDeclines covers a disk that becomes slow after the leader has tested it.
+func TestSuccessorWithSlowDiskDeclines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		l := s.leader()
+		term, successor := l.Term(), s.nodes[s.others(l)[0]]
+		s.disks[successor.nodeID].Set(500 * time.Millisecond)
+		acquire(t, l.Replica, 0)
+		server, _ := l.server(successor.self)
+		if err := l.membership.endTerm(server, time.Second); err == nil || !l.leadsIn(term) {
+			t.Errorf("the transfer returned %v, want an error and the same leader", err)
 		}
 	})
 }

@@ -109,7 +109,7 @@ func (m *membership) testDisks(to raft.Server) (time.Duration, error) {
 		stored := about.GetLastIndex() >= index
 		measured := stored || about.GetWriting() // otherwise its sync time may be old
 		switch {
-		case measured && theirs > m.cfg.ElectionTimeout/4 && isMuchSlower(theirs, own):
+		case measured && m.isTooSlowToSucceed(theirs, own):
 			return 0, memberError(peer.Name(to.ID), "it cannot become the leader: its disk hangs or is much slower than the leader's; choose another member")
 		case stored && m.raft.CommitIndex() >= index:
 			return time.Since(began), nil
@@ -118,4 +118,28 @@ func (m *membership) testDisks(to raft.Server) (time.Duration, error) {
 		}
 	}
 	return 0, m.notLeader()
+}
+
+func (c *core) isTooSlowToSucceed(successorsSync, leadersSync time.Duration) bool {
+	return successorsSync > c.cfg.ElectionTimeout/4 && isMuchSlower(successorsSync, leadersSync)
+}
+
+var errSlowSuccessor = errors.New("its disk has become much slower than the leader's")
+
+// takeOver handles the TimeoutNow that ends a transfer. The message has no term, and would depose any leader
+// however late it arrives, so this node first asks the sender whether the transfer is still under way.
+func (in *inbox) takeOver(request *raft.TimeoutNowRequest) (any, error) {
+	node, sender := in.node, peer.Endpoint{ID: raft.ServerID(request.ID), Address: string(request.Addr)}
+	about, err := node.peers.About(sender, node.cfg.ElectionTimeout/4)
+	switch {
+	case err != nil || about.Successor == nil: // it is silent, or runs an older build
+		if _, leader := node.raft.LeaderWithID(); leader != sender.ID {
+			return nil, errObsolete
+		}
+	case about.GetSuccessor() != string(node.self):
+		return nil, errObsolete
+	case node.isTooSlowToSucceed(node.disk.SyncTime(), syncTimeOf(about)):
+		return nil, errSlowSuccessor
+	}
+	return in.call(request, nil)
 }

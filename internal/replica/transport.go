@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +26,8 @@ type transport struct {
 	*raft.NetworkTransport
 	node  *core
 	inbox *inbox
+
+	heartbeats atomic.Uint64 // counts those that have arrived
 
 	mu          sync.Mutex
 	unreachable map[raft.ServerID]chan struct{} // followers whose last call failed; closed when one succeeds
@@ -163,6 +166,7 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 // the leader here, unless this node leads.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		t.heartbeats.Add(1)
 		local := t.node.raft // set, because no handshake is answered before
 		term := local.CurrentTerm()
 		if a, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && (a.Term > term || a.Term == term && local.State() != raft.Follower) {
