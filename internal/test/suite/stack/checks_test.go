@@ -128,6 +128,19 @@ func (w *world) checkHistory() {
 	}
 }
 
+// checkOrphans waits until no lock is held or waited for. Call it after the workload has ended, while its clients still run.
+func (w *world) checkOrphans() {
+	var left machine.Counts
+	for deadline := w.now() + 2*slices.Max(ttls); w.now() < deadline && !w.failed(); w.advance(time.Second) {
+		if leader := w.current().leader; leader != "" {
+			if left = w.member(leader).process.store.Load().View().Counts(); left.Locks == 0 {
+				return
+			}
+		}
+	}
+	w.failf("ORPHANS: every client has released its locks, but the leader still has %+v", left)
+}
+
 // checkLoss fails if the manual promises that the holder keeps the lock that it has lost.
 func (w *world) checkLoss(l loss, name string, cause error) {
 	w.mu.Lock()

@@ -69,6 +69,7 @@ type process struct {
 	stop     context.CancelFunc
 	stopping bool
 	replica  atomic.Pointer[replica.Replica] // nil until the server has started
+	clock    *serverClock
 	exit     chan error
 }
 
@@ -141,12 +142,13 @@ func (w *world) reconcile() {
 func (w *world) start(m *member) {
 	ctx, stop := context.WithCancel(context.Background())
 	p := &process{member: m.name, dir: w.dataDir(m), sockets: w.network.Start(m.name), disk: virtualdisk.New(fastSync), stop: stop, exit: make(chan error, 1)}
+	p.clock = &serverClock{Clock: drift.Clock(m.clockRate), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }}
 	m.process = p
 	cfg := server.Config{
 		Address: m.client.Addr().String(), Port: int(m.client.Port()), DataDir: p.dir, SegmentBytes: cmp.Or(w.logSize.segmentBytes, 64<<10),
 		NodeID: m.name, PeerAddress: m.peer.String(), Join: m.join, HTTPAddress: m.http.String(),
 		Listen: p.sockets.Listen, Dial: p.sockets.DialContext, Logger: w.logger(fmt.Sprint(m.name, "#", m.starts+1)),
-		Clock: &busyClock{Clock: drift.Clock(m.clockRate), onBusy: func() { w.failf("BUSY LOOP: %s retries without a pause", m.name) }},
+		Clock: p.clock,
 	}
 	if m.join == "" {
 		cfg.InitialCluster = w.initialPeers
@@ -167,14 +169,19 @@ func (w *world) start(m *member) {
 	})
 }
 
-// busyClock lets time pass for a server that retries without a pause, which would stop virtual time for good.
-type busyClock struct {
+// serverClock lets time pass for a server that retries without a pause, which would stop virtual time for good.
+type serverClock struct {
 	clockwork.Clock
 	onBusy         func()
 	instant, reads atomic.Int64
+	frozenFor      atomic.Int64 // the monotonic clock has jumped by this much, as it does for a frozen process
 }
 
-func (c *busyClock) Now() time.Time {
+func (c *serverClock) Since(t time.Time) time.Duration {
+	return c.Clock.Since(t) + time.Duration(c.frozenFor.Load())
+}
+
+func (c *serverClock) Now() time.Time {
 	if now := time.Now().UnixNano(); c.instant.Swap(now) != now {
 		c.reads.Store(0)
 	}

@@ -7,27 +7,37 @@ import (
 	"time"
 )
 
-// A holder gives up this many twelfths of its TTL after the last acknowledged renewal.
-const (
-	clientDeadline = 10
-	runDeadline    = 7
-)
-
 // loss describes a holder whose deadline has passed.
 type loss struct {
 	client  string
 	ttl     time.Duration
 	renewed time.Duration // when it sent its last acknowledged renewal
-	at      time.Duration // its deadline
+	isRun   bool          // the deadline is the earlier one, at which distlock run stops its command
+}
+
+func (l loss) deadline() time.Duration {
+	if l.isRun {
+		return l.renewed + l.ttl*7/12
+	}
+	return l.renewed + l.ttl*5/6
 }
 
 // isPromised reports whether the manual promises that the holder keeps its lock; see "Healthy holders keep their
 // locks" in docs/semantics.md. It does if, for some majority, the faults justify no pause of renewals beyond
-// nine tenths of the time from the next renewal to the deadline.
+// "nearly half" of the TTL. For distlock run it is a quarter, less the time to leave a silent connection.
 func isPromised(t timeline, l loss) bool {
-	slack := l.at - l.renewed - l.ttl/3
-	return slices.ContainsFunc(subsets(t[len(t)-1].voters), func(group []string) bool {
-		return t.justifiedPause(group, l) <= slack*9/10
+	survives := l.ttl * 45 / 100
+	if l.isRun {
+		survives = l.ttl/4 - min(l.ttl/8, detectTime)
+	}
+	return slices.ContainsFunc(subsets(t[len(t)-1].voters), func(group []string) bool { return t.justifiedPause(group, l) <= survives })
+}
+
+// isLossy reports whether a group depends on a link that loses packets, but too few for anyone to give up on it.
+func (m moment) isLossy(group []string, client string) bool {
+	return slices.ContainsFunc(m.faults, func(f fault) bool {
+		slowsLeader := f.hits(m.leader) && !slices.Contains(group, m.leader)
+		return f.kind == lossy && (slowsLeader || f.hits(client))
 	})
 }
 
@@ -77,16 +87,16 @@ func (p *pause) pass(from, to, syncTime time.Duration) time.Duration {
 // justifiedPause returns for how much of the time before a loss the faults keep a group from renewing leases.
 func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 	p := pause{ended: -hangs}
-	for i := 1; i < len(t) && t[i].at < l.at; i++ {
-		end := l.at
+	for i := 1; i < len(t) && t[i].at < l.deadline(); i++ {
+		end := l.deadline()
 		if i+1 < len(t) {
 			end = min(end, t[i+1].at)
 		}
-		m, syncTime := t[i], t[i].slowestSync(group)
+		m := t[i]
 		paused := end
-		if m.isConnectedMajority(group, l.client) {
-			t[:i+1].justify(&p, group, l.client)
-			paused = p.pass(m.at, end, syncTime)
+		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l.client) {
+			t[:i+1].justify(&p, group, l)
+			paused = p.pass(m.at, end, m.fastestMajority(l.client))
 		} else {
 			p.extendTo(reconnectTime+detectTime, electionSyncs+2)
 			p.ended = end
@@ -98,28 +108,19 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 
 // justify extends a pause for what has changed at the last moment. Renewals need no disk, so disks count only
 // if the leader changes, or if the client renews late. An election counts only if a fault gave a reason for it.
-func (t timeline) justify(p *pause, group []string, client string) {
+func (t timeline) justify(p *pause, group []string, l loss) {
 	m, before := t[len(t)-1], t[len(t)-2]
 	isRecent := m.at < p.ended+aftermath
-	if f, isNew := m.newFault(before); isNew {
-		hitsLeader := f.host == m.leader || slices.ContainsFunc(f.cuts, func(l link) bool { return l.from == m.leader || l.to == m.leader })
-		switch {
-		case f.kind == transfer:
-			p.extendTo(detectTime, 0)
-		case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
-			if hitsLeader || f.host == client || slices.Contains(group, f.host) {
-				p.extendTo(detectTime, 1)
-			}
-		case hitsLeader && !slices.Contains(group, m.leader):
-			p.extendTo(detectTime, 1)
-		}
+	if len(m.faults) > len(before.faults) {
+		p.extendTo(m.delayBy(m.faults[len(m.faults)-1], group, l))
 	}
-	if m.slowestSync(group) > before.slowestSync(group) && (isRecent || m.isTransferring()) {
+	slowsDown := m.slowestSync(group) > before.slowestSync(group)
+	mayBeMarked := p.ended > l.renewed // then its next renewal waits for the disks
+	if slowsDown && (isRecent || mayBeMarked || m.isTransferring()) {
 		p.extendTo(0, electionSyncs)
 	}
 	termEnds := before.leader != "" && (m.leader != before.leader || m.term != before.term)
-	switch {
-	case termEnds && t.hadRecently(func(m moment) bool { return m.mayReplace(before.leader, group) }):
+	if termEnds && t.hadRecently(func(m moment) bool { return m.mayReplace(before.leader, group) }) {
 		p.extendTo(0, electionSyncs)
 		if !isRecent || m.leader == "" {
 			p.extendTo(detectTime, 0)
@@ -127,12 +128,21 @@ func (t timeline) justify(p *pause, group []string, client string) {
 	}
 }
 
-// newFault returns the fault that begins at this moment, if there is one.
-func (m moment) newFault(before moment) (_ fault, isNew bool) {
-	if len(m.faults) <= len(before.faults) {
-		return fault{}, false
+// delayBy returns the time and the syncs that a new fault may cost, apart from an election.
+func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64) {
+	switch {
+	case f.kind == transfer:
+		return detectTime, 0
+	case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
+		if f.hits(m.leader) || f.hits(l.client) || slices.Contains(group, f.host) {
+			return detectTime, 1
+		}
+	case f.hits(m.leader) && !slices.Contains(group, m.leader):
+		return detectTime, 1
+	case f.hits(m.leader) && l.isRun: // a follower that forwards the renewal loses the leader, and waits for the next
+		return 2 * detectTime, 1
 	}
-	return m.faults[len(m.faults)-1], true
+	return 0, 0
 }
 
 func (t timeline) hadRecently(condition func(moment) bool) bool {
@@ -152,6 +162,17 @@ func (m moment) slowestSync(group []string) (slowest time.Duration) {
 		slowest = max(slowest, m.syncTime(member))
 	}
 	return slowest
+}
+
+// fastestMajority returns the shortest sync time of a connected majority. Any of them can finish an election.
+func (m moment) fastestMajority(client string) time.Duration {
+	fastest := hangs
+	for _, group := range subsets(m.voters) {
+		if m.isConnectedMajority(group, client) {
+			fastest = min(fastest, m.slowestSync(group))
+		}
+	}
+	return fastest
 }
 
 func (m moment) isTransferring() bool {
@@ -223,7 +244,7 @@ func TestPromise(t *testing.T) {
 		"the client reaches only one member":           {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
 	} {
 		faults := append(timeline{at(0, "n1")}, row.changes...)
-		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s, at: 10*s + row.ttl*5/6}); got != row.promised {
+		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s}); got != row.promised {
 			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -212,11 +213,14 @@ func (s *socketScript) hold(name string) {
 	}
 }
 
-// socketProblem returns "" if the sockets of the given members work; nil means all voters. It advances the world by up to socketTimeout.
+// socketProblem returns "" if the sockets work at those of the given members that reach the leader; nil means all voters.
+// It advances the world by up to socketTimeout.
 func (w *world) socketProblem(members []string) string {
+	now := w.current()
 	if members == nil {
-		members = w.current().voters
+		members = now.voters
 	}
+	members = slices.DeleteFunc(slices.Clone(members), func(member string) bool { return !now.connects(member, now.leader) })
 	ctx, cancel := context.WithTimeout(w.ctx, socketTimeout)
 	defer cancel()
 	problems, done := make([]string, len(members)), make(chan struct{})

@@ -142,6 +142,7 @@ func (w *world) run() {
 	w.checkDivision()
 	w.cancel()
 	w.tasks.Wait()
+	w.checkOrphans()
 	w.checkHistory()
 }
 

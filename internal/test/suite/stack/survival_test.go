@@ -177,3 +177,10 @@ func (w *world) followers() (names []string) {
 	}
 	return names
 }
+
+// TestFrozenLeaderExpiresNoLease shows the leader's lease manager a freeze, after which it still leads.
+func TestFrozenLeaderExpiresNoLease(t *testing.T) {
+	playScript(t, 3, func(w *world, leader string, _ []string) {
+		w.wantRenewalsOnTime(w.connectInOrder(leader), func() { w.member(leader).process.clock.frozenFor.Store(int64(time.Minute)) })
+	})
+}

@@ -49,6 +49,11 @@ type link struct{ from, to string }
 
 func (l link) String() string { return l.from + ">" + l.to }
 
+// hits reports whether a fault affects a host's process or links.
+func (f fault) hits(host string) bool {
+	return host != "" && (f.host == host || slices.ContainsFunc(f.cuts, func(l link) bool { return l.from == host || l.to == host }))
+}
+
 func (f fault) String() string {
 	switch {
 	case f.syncs != nil:

@@ -29,6 +29,7 @@ type workload struct {
 	clients     []*client.Client
 	clientHosts []string       // those that faults may hit
 	operator    *client.Client // no fault hits its host
+	unaryHost   string         // its client does not use the stream
 	watchers    []*watcher
 	division    division
 	recorder    recorder
@@ -91,8 +92,14 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 	}
 	rate := w.clockRate()
 	clock := drift.Clock(rate)
-	c, err := client.New(endpoints, client.WithClock(clock), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
-		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}))
+	options := []client.Option{
+		client.WithClock(clock), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
+		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}),
+	}
+	if host == w.unaryHost {
+		options = append(options, client.WithUnary())
+	}
+	c, err := client.New(endpoints, options...)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -102,6 +109,7 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 
 func (w *world) startWorkload() {
 	w.sending = make(chan struct{})
+	w.unaryHost = pick(w.rand, "holder1", "rival", "script", "divider1")
 	voters := w.current().voters
 	newUser := func(host string) user {
 		w.clientHosts = append(w.clientHosts, host)
@@ -151,13 +159,12 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 	for sleep(w.ctx, between(r, 0, time.Second)) {
 		var held atomic.Pointer[client.Lock]
 		var renewed atomic.Int64 // when the last acknowledged renewal was sent; 0 before the first
-		// checkGap checks the time since then against a deadline, in twelfths of the TTL.
-		checkGap := func(twelfths time.Duration, cause error) {
-			l := loss{client: u.host, ttl: realTime(ttl, u.rate), renewed: time.Duration(renewed.Load())}
-			l.at = l.renewed + l.ttl*twelfths/12
-			isLost := twelfths == clientDeadline
-			if isLost || l.renewed > 0 && l.at < w.now() {
-				w.checkLoss(l, name, cause)
+		lossNow := func(isRun bool) loss {
+			return loss{client: u.host, ttl: realTime(ttl, u.rate), renewed: time.Duration(renewed.Load()), isRun: isRun}
+		}
+		checkRun := func() {
+			if l := lossNow(true); l.renewed > 0 && l.deadline() < w.now() {
+				w.checkLoss(l, name, errRunDeadline)
 			}
 		}
 		onRenew := func(deadline time.Time) {
@@ -165,7 +172,7 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 			if lock == nil {
 				return
 			}
-			checkGap(runDeadline, errRunDeadline)
+			checkRun()
 			until := w.now() + realTime(u.clock.Until(deadline), u.rate)
 			sent := until - realTime(ttl-ttl/6, u.rate)
 			renewed.Store(int64(sent))
@@ -192,7 +199,8 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 		}
 		select {
 		case <-lock.Done():
-			checkGap(clientDeadline, lock.Err())
+			w.checkLoss(lossNow(false), name, lock.Err())
+			checkRun()
 		case <-time.After(between(r, 0, longest)):
 		case <-w.ctx.Done():
 		}
