@@ -24,12 +24,8 @@ type elector struct {
 	lost       raft.ServerID // the last leader that it gave up on
 	exited     raft.ServerID // the last leader whose port was found closed, at exitedAt
 	exitedAt   time.Time
-	overdue    contactState  // when the leader's timeout last passed while raft was busy
 	extensions time.Duration // see extendCandidacy
 }
-
-// contactState changes with every sign of life from a leader that needs no disk.
-type contactState struct{ term, heartbeats uint64 }
 
 func (e *elector) run() {
 	if !e.life.sleep(e.cfg.ElectionTimeout / 5) { // the cluster may have a leader that is about to call
@@ -56,17 +52,10 @@ func (e *elector) awaitLeaderLoss() bool {
 		}
 		wait := e.cfg.ElectionTimeout / 10
 		if _, leader := e.raft.LeaderWithID(); e.raft.State() == raft.Follower {
-			left := e.toleratedSilence(leader) - time.Since(e.raft.LastContact())
-			now := contactState{e.raft.CurrentTerm(), e.transport.heartbeats.Load()}
-			if now == e.overdue { // raft counts the old messages that it handles after a hung write as contact
-				left = 0
-			}
-			if left <= 0 {
-				if e.forgetLeader(now.term) {
-					e.lost = leader
-					return true
-				}
-				e.overdue = now
+			left := e.toleratedSilence(leader) - time.Since(e.lastContact())
+			if left <= 0 && e.forgetLeader(e.raft.CurrentTerm()) {
+				e.lost = leader
+				return true
 			}
 			wait = min(wait, max(left, e.cfg.ElectionTimeout/100))
 		}
@@ -80,6 +69,16 @@ func (e *elector) awaitLeaderLoss() bool {
 		}
 	}
 	return false
+}
+
+// lastContact returns when the leader was last known to be alive. When a hung write returns, raft handles
+// old messages and counts them as contact. So after such a write, only a heartbeat counts.
+func (e *elector) lastContact() time.Time {
+	beat, hungAt := e.transport.heartbeat.Load(), e.hungAt.Load()
+	if beat != nil && hungAt != nil && hungAt.After(beat.at) && beat.term == e.raft.CurrentTerm() {
+		return beat.at
+	}
+	return e.raft.LastContact()
 }
 
 func (e *elector) isLeaderless() bool {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"testing"
 	"testing/iotest"
@@ -18,7 +19,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// takeSnapshot takes a snapshot on the leader, and returns the message that raft would send for it.
+// takeSnapshot takes a snapshot, and returns the message in which a leader would send it.
 func takeSnapshot(t *testing.T, leader *node) (*raft.InstallSnapshotRequest, []byte) {
 	t.Helper()
 	future := leader.raft.Snapshot()
@@ -71,6 +72,59 @@ func TestLateSnapshotKeepsLaterEntries(t *testing.T) {
 		request.Term--
 		if response, err := sendSnapshot(s.old, follower, request, bytes.NewReader(data)); err != nil || response.Success || response.Term != s.old.Term() {
 			t.Errorf("InstallSnapshot of an earlier term = %+v, %v; want a rejection with the current term", response, err)
+		}
+	})
+}
+
+func TestSnapshotOlderThanTheLogIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, withShortLog)
+		l := c.leader()
+		waitForLevel(t, l.Replica, machine.NewestLevel)
+		follower := c.nodes[c.others(l)[0]]
+		request, data := takeSnapshot(t, l)
+		for i := range 20 {
+			acquire(t, l.Replica, i)
+		}
+		c.waitConverged(l)
+		takeSnapshot(t, follower)
+		if response, err := sendSnapshot(l, follower, request, bytes.NewReader(data)); err != nil || !response.Success {
+			t.Errorf("InstallSnapshot = %+v, %v; want success", response, err)
+		}
+		wantLastIndex(t, follower, l.raft.LastIndex())
+	})
+}
+
+// TestUnwritableSnapshotIsDrained checks that the rest of a snapshot cannot be taken for the next message.
+func TestUnwritableSnapshotIsDrained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCluster(t, 1, nil).leader()
+		if err := os.RemoveAll(filepath.Join(l.cfg.Dir, datadir.SnapshotsDir)); err != nil {
+			t.Fatal(err)
+		}
+		data := bytes.NewReader(make([]byte, 100))
+		_, err := l.transport.inbox.receiveSnapshot(&raft.InstallSnapshotRequest{Size: 100}, data)
+		if err == nil || data.Len() > 0 || l.FailedSnapshots() != 1 {
+			t.Errorf("error %v, %d unread bytes, %d failed snapshots; want an error, 0 and 1", err, data.Len(), l.FailedSnapshots())
+		}
+	})
+}
+
+// TestBackupIgnoresReplacedLog reads the directory of a member that died after it had stored a leader's snapshot.
+func TestBackupIgnoresReplacedLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		r := open(t, Config{Dir: dir})
+		index, state := r.raft.LastIndex(), snapshot{*r.note.Load(), r.cfg.Store.View()}
+		acquire(t, r, 0) // never committed, as far as the snapshot's history goes
+		_, transport := raft.NewInmemTransport("")
+		sink, err := r.disk.Snapshots.Create(1, index, r.Term()+1, r.configuration().Servers, 1, transport)
+		if err := errors.Join(err, state.Persist(sink), r.Close()); err != nil {
+			t.Fatal(err)
+		}
+		_, read, err := readDirectory(dir)
+		if err != nil || read.view.Counts().Locks != 0 {
+			t.Errorf("the directory has the locks of its replaced log, or cannot be read: %v", err)
 		}
 	})
 }
@@ -155,7 +209,13 @@ func TestSnapshotReplacesLongerLog(t *testing.T) {
 			acquire(t, next.Replica, i)
 		}
 		takeSnapshot(t, next)
-		acquire(t, next.Replica, 20)
+		third := c.third(old, next)
+		eventually(t, "the third member has caught up", func() bool { return third.raft.AppliedIndex() == next.raft.LastIndex() })
+		takeSnapshot(t, third)
+		if _, err := next.TransferLeadership(third.nodeID); err != nil { // drops the entries that wait for the former leader
+			t.Fatal(err)
+		}
+		next = c.leader(old.nodeID, next.nodeID)
 		if old.raft.LastIndex() <= next.raft.LastIndex() {
 			t.Fatalf("the former leader's log ends at %d, want it beyond %d", old.raft.LastIndex(), next.raft.LastIndex())
 		}

@@ -81,7 +81,7 @@ func TestHungLeaderYieldsToSlowDisks(t *testing.T) {
 	}
 }
 
-// olderBuild answers like a build that neither measures its disk nor relays requests.
+// olderBuild answers like a build that does not measure its disk, relay requests or name its successor.
 func olderBuild(cfg *Config) {
 	cfg.wrapService = func(s peerpb.PeerServiceServer) peerpb.PeerServiceServer { return olderService{s} }
 }
@@ -90,7 +90,7 @@ type olderService struct{ peerpb.PeerServiceServer }
 
 func (s olderService) About(ctx context.Context, _ *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
 	about, err := s.PeerServiceServer.About(ctx, &peerpb.AboutRequest{})
-	about.SyncNanos, about.Writing = 0, false
+	about.SyncNanos, about.Writing, about.Successor = 0, false, nil
 	return about, err
 }
 

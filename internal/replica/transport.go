@@ -27,11 +27,16 @@ type transport struct {
 	node  *core
 	inbox *inbox
 
-	heartbeats atomic.Uint64 // counts those that have arrived
+	heartbeat atomic.Pointer[heartbeat] // the last one that has arrived, or nil
 
 	mu          sync.Mutex
 	unreachable map[raft.ServerID]chan struct{} // followers whose last call failed; closed when one succeeds
 	contacts    map[raft.ServerID]contact
+}
+
+type heartbeat struct {
+	term uint64
+	at   time.Time
 }
 
 // contact is a follower's last response to AppendEntries.
@@ -166,10 +171,14 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 // the leader here, unless this node leads.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		t.heartbeats.Add(1)
 		local := t.node.raft // set, because no handshake is answered before
 		term := local.CurrentTerm()
-		if a, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && (a.Term > term || a.Term == term && local.State() != raft.Follower) {
+		a := rpc.Command.(*raft.AppendEntriesRequest)
+		if a.Term >= term {
+			t.heartbeat.Store(&heartbeat{a.Term, time.Now()})
+		}
+		endsCandidacy := a.Term == term && local.State() != raft.Follower
+		if a.Term > term || endsCandidacy {
 			if local.State() != raft.Leader || t.node.stalled.Load() {
 				t.node.leader.observeHeartbeat(leader{id: raft.ServerID(a.ID), term: a.Term, address: string(a.Addr)})
 			}

@@ -33,7 +33,7 @@ var layers = map[string][]string{
 	"simulation":  {"./internal/test/suite/simulation", "-run", "TestSeeds", "-args", "-explore", "30s"},
 	"client":      {"./client", "./internal/test/suite/goclient"},
 	"conformance": {"./client/conformance"},
-	"clients":     {"./internal/test/suite/simulation", "-run", "TestRealClients|TestHighLatencyClient"},
+	"stack":       {"./internal/test/suite/stack", "-run", "TestOverlappingFaults", "-timeout", "12m", "-args", "-explore", "10m"},
 	"replica":     {"./internal/replica", "-timeout", "4m"},
 	"crashes":     {"./internal/test/suite/faults", "-run", "TestEveryAcknowledgement"},
 	"transport":   {"./transport"},

@@ -21,8 +21,9 @@ type injector struct {
 	sparesMajority bool
 	// aimsAtRequests begins each fault just as a script sends requests. At a random time, few are in flight.
 	aimsAtRequests bool
-	// largeWrite, unless it is nil, makes a fault begin just as a member sends a message of several packets.
+	// largeWrite, unless it is nil, is signaled when a member sends another a message of several packets. See interrupt.
 	largeWrite chan struct{}
+	writer     atomic.Pointer[link] // of that message
 }
 
 // families lists the kinds of faults. A kind that appears twice is twice as likely.
@@ -46,10 +47,14 @@ func (w *world) chooseFaults() {
 	}
 	w.meanGap = pick(w.rand, time.Second, 2*time.Second, 4*time.Second)
 	w.sparesMajority, w.aimsAtRequests = w.rand.IntN(3) > 0, w.rand.IntN(4) > 0
-	if w.rand.IntN(2) == 0 {
+	if w.logSize == tinyLog { // members must fall behind
+		w.kinds = append(w.kinds, pick(w.rand, partition, paused, killed))
+	}
+	if w.rand.IntN(3) > 0 {
 		w.largeWrite = make(chan struct{})
 		w.network.OnLargeWrite = func(from, to string) {
 			if isMember(from) && isMember(to) {
+				w.writer.Store(&link{from, to})
 				signal(w.largeWrite)
 			}
 		}
@@ -85,27 +90,34 @@ func (w *world) change(edit func(*moment)) {
 
 func (w *world) injectFaults(d time.Duration) {
 	for end := w.now() + d; w.now() < end && !w.failed(); {
-		if k := pick(w.rand, w.kinds...); !slices.Contains(strings.Split(*without, ","), string(k)) {
-			w.inject(k)
+		target := pick(w.rand, w.inService()...)
+		if leader := w.current().leader; w.rand.IntN(2) == 0 && leader != "" {
+			target = leader
 		}
-		w.reconcile()
-		gap := time.Duration(w.rand.ExpFloat64() * float64(w.meanGap))
-		switch {
-		case w.advanceUntil(gap, w.largeWrite):
-			w.advance(time.Duration(w.rand.IntN(2)) * (w.latency + w.network.PacketTime/2)) // before or after its first packet
-		case w.aimsAtRequests:
+		w.inject(pick(w.rand, w.kinds...), target)
+		if w.advanceUntil(time.Duration(w.rand.ExpFloat64()*float64(w.meanGap)), w.largeWrite) {
+			w.interrupt(*w.writer.Load())
+		}
+		if w.aimsAtRequests {
 			w.advanceUntil(ttls[0], w.sending)
 		}
 	}
 }
 
-// inject begins one fault. Half of them hit the leader.
-func (w *world) inject(k kind) {
+// interrupt strikes one end of a large message, before or after its first packet has arrived.
+func (w *world) interrupt(message link) {
+	w.advance(pick(w.rand, 0, w.latency+w.network.PacketTime/2))
+	w.inject(pick(w.rand, partition, partition, paused, powerCut, reset), pick(w.rand, message.from, message.to))
+	w.advance(w.meanGap)
+}
+
+// inject begins one fault.
+func (w *world) inject(k kind, target string) {
 	r, names := w.rand, w.inService()
-	target := pick(r, names...)
-	if leader := w.current().leader; r.IntN(2) == 0 && leader != "" {
-		target = leader
+	if slices.Contains(strings.Split(*without, ","), string(k)) || !slices.Contains(names, target) {
+		return
 	}
+	defer w.reconcile()
 	lasts := between(r, tick, pick(r, 2*time.Second, 10*time.Second, 20*time.Second, time.Minute))
 	f := fault{kind: k, until: w.now() + lasts}
 	switch k {

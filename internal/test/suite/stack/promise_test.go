@@ -96,7 +96,7 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 		paused := end
 		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l.client) {
 			t[:i+1].justify(&p, group, l)
-			paused = p.pass(m.at, end, m.fastestMajority(l.client))
+			paused = p.pass(m.at, end, m.electionSyncTime(l.client))
 		} else {
 			p.extendTo(reconnectTime+detectTime, electionSyncs+2)
 			p.ended = end
@@ -164,12 +164,17 @@ func (m moment) slowestSync(group []string) (slowest time.Duration) {
 	return slowest
 }
 
-// fastestMajority returns the shortest sync time of a connected majority. Any of them can finish an election.
-func (m moment) fastestMajority(client string) time.Duration {
+// electionSyncTime returns the sync time of the fastest connected majority, or of a slower successor that an operator has named.
+func (m moment) electionSyncTime(client string) time.Duration {
 	fastest := hangs
 	for _, group := range subsets(m.voters) {
 		if m.isConnectedMajority(group, client) {
 			fastest = min(fastest, m.slowestSync(group))
+		}
+	}
+	for _, f := range m.faults {
+		if f.kind == transfer {
+			fastest = max(fastest, m.syncTime(f.host))
 		}
 	}
 	return fastest

@@ -115,9 +115,9 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 // run alternates between faults and recoveries, which may be partial except for the last.
 func (w *world) run() {
-	w.chooseFaults()
 	w.logSize = pick(w.rand, logSize{}, shortLog, tinyLog, tinyLog)
-	w.network.PacketTime = pick(w.rand, 0, time.Millisecond, 10*time.Millisecond)
+	w.chooseFaults()
+	w.network.PacketTime = pick(w.rand, 10*time.Microsecond, time.Millisecond, 10*time.Millisecond)
 	if w.drifts = w.rand.IntN(2) == 0; w.drifts {
 		w.history.Rate = drift.Fast - 1 + 1e-4 // with room for rounding
 	}
