@@ -212,9 +212,10 @@ func TestSnapshotReplacesLongerLog(t *testing.T) {
 		third := c.third(old, next)
 		eventually(t, "the third member has caught up", func() bool { return third.raft.AppliedIndex() == next.raft.LastIndex() })
 		takeSnapshot(t, third)
-		if _, err := next.TransferLeadership(third.nodeID); err != nil { // drops the entries that wait for the former leader
+		if _, err := next.TransferLeadership(third.nodeID); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(2 * rpcTimeout) // until no message with the compacted entries is on its way
 		next = c.leader(old.nodeID, next.nodeID)
 		if old.raft.LastIndex() <= next.raft.LastIndex() {
 			t.Fatalf("the former leader's log ends at %d, want it beyond %d", old.raft.LastIndex(), next.raft.LastIndex())

@@ -130,8 +130,20 @@ func (e *end) Write(b []byte) (int, error) {
 	}
 	if len(b) > 0 {
 		e.send(slices.Clone(b))
+		e.provokeReset()
 	}
 	return len(b), nil
+}
+
+// provokeReset ends a connection whose peer has closed it unnoticed, because its host answers new data with a reset.
+func (e *end) provokeReset() {
+	n := e.network
+	e.receivePackets()
+	isReachable := n.link(e.host, e.peer.host) == Up && n.link(e.peer.host, e.host) == Up
+	if e.peer.closed && e.timeout > 0 && isReachable {
+		e.inFlight, e.timeout = []packet{{nil, time.Now().Add(2 * n.latency)}}, 0
+		e.wake()
+	}
 }
 
 func (e *end) send(data []byte) {

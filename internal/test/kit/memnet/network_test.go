@@ -145,3 +145,21 @@ func TestLossyLinkOnlyDelays(t *testing.T) {
 		}
 	})
 }
+
+func TestWriteRevealsRestartedHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHosts(t)
+		_, far, _ := dial(h)
+		h.setLinkToServer(memnet.Down)
+		h.client.PowerOff()
+		time.Sleep(15 * time.Second)
+		h.setLinkToServer(memnet.Up)
+		if err := receive(far); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("a read = %v, want silence", err)
+		}
+		far.Write([]byte{1})
+		if err := receive(far); !errors.Is(err, io.EOF) {
+			t.Errorf("a read after a write = %v, want EOF", err)
+		}
+	})
+}
