@@ -54,6 +54,9 @@ type Leadership struct {
 	Leaving chan<- struct{}
 }
 
+// RenewalLanes is how many of the connections that forward calls to the leader carry renewals. They are numbered first.
+const RenewalLanes = 2
+
 // Member is one node of the cluster that keeps the log.
 type Member struct {
 	ID            string

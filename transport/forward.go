@@ -56,9 +56,9 @@ func newForwarder(cluster Cluster, m Manager, gate *gate, stopping context.Conte
 // calls waiting for a lock cannot exhaust the connection that renewals need.
 const (
 	laneRenew  = iota // renewals and releases
+	laneStream        // relayed streams; the last of lease.RenewalLanes
 	laneCall          // other calls that return immediately
 	laneWait          // acquisitions that may wait, and the calls that renew or abandon them
-	laneStream        // relayed streams
 	lanes
 )
 

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/peer"
+	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
 // elector decides when this node gives up on a leader, and when it becomes a candidate. Raft has one
@@ -22,7 +23,8 @@ type elector struct {
 
 	// Only run's goroutine uses these.
 	lost       raft.ServerID // the last leader that it gave up on
-	exited     raft.ServerID // the last leader whose port was found closed, at exitedAt
+	exited     raft.ServerID // the last leader that was found to have exited or stepped down, in exitedTerm and at exitedAt
+	exitedTerm uint64
 	exitedAt   time.Time
 	extensions time.Duration // see extendCandidacy
 }
@@ -36,7 +38,7 @@ func (e *elector) run() {
 	}
 }
 
-// suspectExit makes the elector check whether the leader's process has exited. It does not block.
+// suspectExit makes the elector check whether the leader has exited or stepped down. It does not block.
 func (e *elector) suspectExit(leader raft.ServerID) {
 	select {
 	case e.closed <- leader:
@@ -61,8 +63,9 @@ func (e *elector) awaitLeaderLoss() bool {
 		}
 		select {
 		case leader := <-e.closed:
+			term := e.raft.CurrentTerm()
 			if s, ok := e.server(leader); ok && e.hasExited(peer.EndpointOf(s)) {
-				e.exited, e.exitedAt = leader, time.Now()
+				e.exited, e.exitedTerm, e.exitedAt = leader, term, time.Now()
 			}
 		case <-time.After(wait):
 		case <-e.life.stopping:
@@ -86,23 +89,27 @@ func (e *elector) isLeaderless() bool {
 	return leader == "" && e.raft.State() != raft.Leader
 }
 
-// toleratedSilence is short if the leader's port is closed. It is not zero, because a firewall may
+// toleratedSilence is short if the leader has exited. It is not zero, because a firewall may
 // reject new connections to a leader whose heartbeats still arrive.
 func (e *elector) toleratedSilence(leader raft.ServerID) time.Duration {
-	if leader == e.exited && time.Since(e.exitedAt) < e.cfg.ElectionTimeout {
+	if leader == e.exited && e.raft.CurrentTerm() == e.exitedTerm && time.Since(e.exitedAt) < e.cfg.ElectionTimeout {
 		return e.cfg.ElectionTimeout / 10
 	}
 	return e.cfg.ElectionTimeout
 }
 
-// hasExited reports whether a member's host refuses connections to its port.
+// hasExited reports whether a leader's host refuses connections to its port, or it says that it has stepped down.
 func (e *elector) hasExited(member peer.Endpoint) bool {
 	for range 5 { // the port may close a moment after the connections
 		err := e.peers.Probe(member, e.cfg.ElectionTimeout/10)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return true
 		}
-		if err == nil || !e.life.sleep(10*time.Millisecond) {
+		if err == nil {
+			about, _ := e.peers.About(member, e.cfg.ElectionTimeout/10)
+			return about.GetNotLeading()
+		}
+		if !e.life.sleep(10 * time.Millisecond) {
 			return false
 		}
 	}
@@ -120,6 +127,7 @@ func (e *elector) forgetLeader(term uint64) bool {
 
 // replaceLeader returns once there is a leader, or the node stops.
 func (e *elector) replaceLeader() {
+	defer e.leader.setInMinority(false)
 	timeout := e.cfg.ElectionTimeout
 	began := time.Now()
 	term, turnsBegan := e.raft.CurrentTerm(), began
@@ -163,10 +171,13 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 		e.triggerElection()
 		return
 	}
-	ready, rank := e.readyVoters(without(all, e.lost), e.cfg.ElectionTimeout/10) // a second silent member must cost little time
+	answers := e.queryOthers(without(all, e.lost), e.cfg.ElectionTimeout/10) // a second silent member must cost little time
+	ready, rank := e.readyVoters(all, answers)
 	if len(ready)+1 < e.quorum() {
-		ready, rank = e.readyVoters(without(all, e.lost), e.cfg.ElectionTimeout/4)
+		answers = e.queryOthers(without(all, e.lost), e.cfg.ElectionTimeout/4)
+		ready, rank = e.readyVoters(all, answers)
 	}
+	e.leader.setInMinority(len(answers)+1 < e.quorum())
 	if waited < time.Duration(rank)*e.cfg.ElectionTimeout/4 || !e.winsPreVote(term+1, all, ready) {
 		return
 	}
@@ -181,9 +192,8 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 
 // readyVoters returns the other voters that respond and are not waiting for their disks, and how many
 // of them have their turn before this node: those with a longer log, or else a lower ID.
-func (e *elector) readyVoters(all []raft.Server, timeout time.Duration) (ready []raft.Server, rank int) {
+func (e *elector) readyVoters(all []raft.Server, answers map[raft.ServerID]*peerpb.AboutResponse) (ready []raft.Server, rank int) {
 	own := e.raft.LastIndex()
-	answers := e.queryOthers(all, timeout)
 	for _, s := range all {
 		about := answers[s.ID]
 		if about == nil || about.GetWriting() {

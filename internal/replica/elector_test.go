@@ -12,7 +12,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/explore"
+	"github.com/distlock/distlock/lease"
 )
 
 // TestClosedPortSparesLiveLeader checks that a member that cannot dial the leader, but still
@@ -75,7 +77,8 @@ func TestFollowersHaveDistinctRanks(t *testing.T) {
 		eventually(t, "one order", func() bool {
 			sum := 0
 			for _, id := range c.others(leader) {
-				_, rank := c.nodes[id].elector.readyVoters(without(leader.servers(), leader.self), time.Second)
+				n, followers := c.nodes[id], without(leader.servers(), leader.self)
+				_, rank := n.elector.readyVoters(followers, n.queryOthers(followers, time.Second))
 				sum += rank
 			}
 			return sum == 1
@@ -200,4 +203,53 @@ func withLatency(conn net.Conn, by time.Duration) net.Conn {
 	go carry(conn, end)
 	go carry(end, conn)
 	return near
+}
+
+// TestMinorityLetsRenewalsGo cuts off the leader and one follower. Clients can reach the other three.
+func TestMinorityLetsRenewalsGo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil)
+		l := c.leader()
+		acquire(t, l.Replica, 0)
+		c.waitConverged(l)
+		follower, majority := c.nodes[c.others(l)[0]], []string(nil)
+		for _, id := range c.others(l) {
+			if id != follower.nodeID {
+				majority = append(majority, id)
+			}
+		}
+		c.net.set(true, append(bothDirections(l.nodeID, majority...), bothDirections(follower.nodeID, majority...)...)...)
+		eventually(t, "the leader steps down", func() bool { return l.raft.State() != raft.Leader })
+		elapsed.AtMost(t, DefaultElectionTimeout/4, "forgetting the leader", func() {
+			eventually(t, "its follower notices", func() bool { return follower.leader.get().id == "" })
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		elapsed.AtMost(t, DefaultElectionTimeout/2, "a renewal's wait for a leader", func() { follower.Leader(ctx, 0) })
+		follower.Leader(ctx, lease.RenewalLanes)
+		if ctx.Err() == nil {
+			t.Error("another call did not wait for a leader")
+		}
+		c.healAll()
+		eventually(t, "renewals wait again", func() bool { return !follower.leader.inMinority.Load() })
+	})
+}
+
+// TestForwardingReconnectsAfterPartition checks that calls do not queue behind those that the partition has left in TCP's backoff.
+func TestForwardingReconnectsAfterPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		follower := c.nodes[c.others(l)[0]]
+		before, tenure, _ := follower.Leader(t.Context(), 0)
+		if same, _, _ := follower.Leader(t.Context(), 0); same != before {
+			t.Error("a second call got another connection")
+		}
+		c.net.set(true, bothDirections(l.nodeID, follower.nodeID)...)
+		<-tenure.Done()
+		c.healAll()
+		if after, _, err := follower.Leader(t.Context(), 0); err != nil || after == before {
+			t.Errorf("after the partition, Leader returned the old connection or the error %v", err)
+		}
+	})
 }

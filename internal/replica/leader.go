@@ -17,7 +17,7 @@ import (
 // Leader waits until a leader is known. It returns a connection for forwarding calls to it, or
 // nil if this node is the leader, and a context that is canceled when that node is no longer
 // known to lead. Each lane has its own connection, so that a congested lane does not block the
-// others.
+// others. A renewal does not wait on a node that reaches no majority, because its client may reach one.
 func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
 	for r.Err() == nil {
 		l, tenure, changed := r.leader.watch()
@@ -25,8 +25,10 @@ func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterfac
 		case l.serving:
 			return nil, tenure, nil
 		case l.id != "" && l.id != r.self:
-			conn, err := r.peers.Conn(l.endpoint(), peer.KindForward, lane)
+			conn, err := r.peers.Conn(tenure, l.endpoint(), peer.KindForward, lane)
 			return conn, tenure, err
+		case lane < lease.RenewalLanes && r.leader.inMinority.Load():
+			return nil, nil, lease.ErrNotLeader
 		}
 		select {
 		case <-changed:
@@ -65,7 +67,8 @@ func (l leader) endpoint() peer.Endpoint { return peer.Endpoint{ID: l.id, Addres
 
 // leaderTracker holds the known leader, and wakes goroutines that wait for it to change.
 type leaderTracker struct {
-	isolated atomic.Bool // see stallWatch; it hides this node's own leadership
+	isolated   atomic.Bool // see stallWatch; it hides this node's own leadership
+	inMinority atomic.Bool // this node has no leader, and too few voters respond to elect one
 
 	mu        sync.Mutex
 	current   leader
@@ -102,6 +105,12 @@ func (t *leaderTracker) watch() (leader, context.Context, <-chan struct{}) {
 
 func (t *leaderTracker) setIsolated(isolated bool) {
 	if t.isolated.Swap(isolated) != isolated {
+		t.wake()
+	}
+}
+
+func (t *leaderTracker) setInMinority(inMinority bool) {
+	if t.inMinority.Swap(inMinority) != inMinority {
 		t.wake()
 	}
 }

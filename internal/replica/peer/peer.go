@@ -99,7 +99,7 @@ type Network struct {
 
 	mu       sync.Mutex
 	closed   bool
-	clients  map[clientKey]*grpc.ClientConn
+	clients  map[clientKey]client
 	open     map[*trackedConn]bool
 	suspects map[raft.ServerID]bool // see suspectConnections
 	callers  map[string]bool        // see Callers
@@ -110,7 +110,7 @@ type Network struct {
 // New returns a Network that can dial. Listen opens its port.
 func New(cfg Config) *Network {
 	n := &Network{
-		cfg: cfg, hints: newHints(), clients: make(map[clientKey]*grpc.ClientConn), open: make(map[*trackedConn]bool),
+		cfg: cfg, hints: newHints(), clients: make(map[clientKey]client), open: make(map[*trackedConn]bool),
 		suspects: make(map[raft.ServerID]bool), callers: make(map[string]bool), warned: make(map[string]bool), refusals: make(map[string]time.Time),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())

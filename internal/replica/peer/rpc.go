@@ -27,8 +27,14 @@ type clientKey struct {
 	lane int
 }
 
-// Conn returns the gRPC connection for a lane to a member, and creates it on first use.
-func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, error) {
+type client struct {
+	*grpc.ClientConn
+	period context.Context // in which it may be used
+}
+
+// Conn returns the gRPC connection for a lane to a member. It creates one on first use, and again if the period
+// that was passed then is over. After a partition, an old connection can stay in TCP's backoff for minutes.
+func (n *Network) Conn(period context.Context, to Endpoint, kind Kind, lane int) (*grpc.ClientConn, error) {
 	if n.cfg.Address == "" {
 		return nil, errors.New("this server has no peer address")
 	}
@@ -38,8 +44,12 @@ func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, erro
 		return nil, net.ErrClosed
 	}
 	key := clientKey{to, kind, lane}
-	if c := n.clients[key]; c != nil {
-		return c, nil
+	if old, ok := n.clients[key]; ok {
+		if old.period.Err() == nil {
+			return old.ClientConn, nil
+		}
+		delete(n.clients, key)
+		n.group.Go(func() { old.Close() })
 	}
 	c, err := grpc.NewClient("passthrough:///"+to.Address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // Dial adds TLS, if any
@@ -60,7 +70,7 @@ func (n *Network) Conn(to Endpoint, kind Kind, lane int) (*grpc.ClientConn, erro
 	if err != nil {
 		return nil, err
 	}
-	n.clients[key] = c
+	n.clients[key] = client{c, period}
 	return c, nil
 }
 
@@ -78,7 +88,7 @@ func (n *Network) Retain(members raft.Configuration) {
 	n.mu.Lock()
 	for key, c := range n.clients {
 		if !slices.ContainsFunc(members.Servers, func(s raft.Server) bool { return EndpointOf(s) == key.to }) {
-			stale = append(stale, c)
+			stale = append(stale, c.ClientConn)
 			delete(n.clients, key)
 		}
 	}
@@ -104,7 +114,7 @@ func callOnce[Request, Response any](n *Network, to Endpoint, timeout time.Durat
 ) (*Response, error) {
 	ctx, cancel := context.WithTimeout(n.ctx, timeout)
 	defer cancel()
-	conn, err := n.Conn(to, KindPeer, 0)
+	conn, err := n.Conn(context.Background(), to, KindPeer, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -137,7 +137,7 @@ func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64
 		if f.hits(m.leader) || f.hits(l.client) || slices.Contains(group, f.host) {
 			return detectTime, 1
 		}
-	case f.hits(m.leader) && !slices.Contains(group, m.leader):
+	case m.leader != "" && !slices.Contains(group, m.leader) && slices.ContainsFunc(m.voters, f.hits): // the leader may lose its majority
 		return detectTime, 1
 	case f.hits(m.leader) && l.isRun: // a follower that forwards the renewal loses the leader, and waits for the next
 		return 2 * detectTime, 1

@@ -13,22 +13,25 @@ import (
 type incident struct {
 	name             string
 	members          int
-	leader, follower kind // "" for none
-	forgets          bool // the clients' connections
-	oneName          bool // the clients know all members by one name
-	runSurvives3s    bool // otherwise distlock run needs a TTL of 5 s
+	leader, follower kind    // "" for none
+	forgets          bool    // the clients' connections
+	oneName          bool    // the clients know all members by one name
+	unary            bool    // the clients do not use the stream
+	ttl, runTTL      float64 // the shortest that survive, in seconds, in a program and under distlock run
 }
 
 var incidents = []incident{
-	{name: "leader killed", members: 3, leader: killed, runSurvives3s: true},
-	{name: "leader frozen", members: 3, leader: paused},
-	{name: "leader cut off from the members", members: 3, leader: partition},
-	{name: "follower frozen, leader killed", members: 5, follower: paused, leader: killed, runSurvives3s: true},
-	{name: "follower and leader frozen", members: 5, follower: paused, leader: paused},
-	{name: "connections forgotten", members: 3, forgets: true, runSurvives3s: true},
-	{name: "follower frozen, connections forgotten", members: 3, follower: paused, forgets: true, runSurvives3s: true},
-	{name: "rolling restart", members: 3, leader: stopped, runSurvives3s: true},
-	{name: "one name, leader loses power", members: 3, leader: powerCut, oneName: true},
+	{name: "leader killed", members: 3, leader: killed, ttl: 3, runTTL: 3},
+	{name: "leader frozen", members: 3, leader: paused, ttl: 3, runTTL: 5},
+	{name: "leader cut off from the members", members: 3, leader: partition, ttl: 3, runTTL: 5},
+	{name: "leader and follower cut off", members: 5, follower: partition, leader: partition, ttl: 5, runTTL: 10},
+	{name: "leader and follower cut off, unary calls", members: 5, follower: partition, leader: partition, unary: true, ttl: 5, runTTL: 10},
+	{name: "follower frozen, leader killed", members: 5, follower: paused, leader: killed, ttl: 3, runTTL: 3},
+	{name: "follower and leader frozen", members: 5, follower: paused, leader: paused, ttl: 3, runTTL: 5},
+	{name: "connections forgotten", members: 3, forgets: true, ttl: 3, runTTL: 3},
+	{name: "follower frozen, connections forgotten", members: 3, follower: paused, forgets: true, ttl: 3, runTTL: 3},
+	{name: "rolling restart", members: 3, leader: stopped, ttl: 3, runTTL: 3},
+	{name: "one name, leader loses power", members: 3, leader: powerCut, oneName: true, ttl: 3, runTTL: 5},
 }
 
 // fail begins a fault that does not end.
@@ -38,9 +41,23 @@ func (w *world) fail(k kind, hosts ...string) {
 	}
 }
 
+// cut separates two groups of hosts for good.
+func (w *world) cut(these, those []string) {
+	f := fault{kind: partition, until: hangs}
+	for _, a := range these {
+		for _, b := range those {
+			f.cuts = append(f.cuts, link{a, b}, link{b, a})
+		}
+	}
+	w.begin(f)
+}
+
 func (w *world) strike(row incident) {
 	leader, followers := w.current().leader, w.followers()
-	if row.follower != "" {
+	minority := []string{leader}
+	if row.follower == partition { // it stays with the leader
+		minority, followers = append(minority, followers[0]), followers[1:]
+	} else if row.follower != "" {
 		w.fail(row.follower, followers[0])
 	}
 	if row.forgets {
@@ -49,9 +66,7 @@ func (w *world) strike(row incident) {
 	switch row.leader {
 	case "":
 	case partition:
-		for _, follower := range followers {
-			w.begin(fault{kind: partition, until: hangs, cuts: []link{{leader, follower}, {follower, leader}}})
-		}
+		w.cut(minority, followers)
 	case stopped:
 		for _, member := range append([]string{leader}, followers...) {
 			w.begin(fault{kind: stopped, host: member, until: w.now() + time.Second})
@@ -102,6 +117,7 @@ func TestSurvival(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			g := &gaps{longest: make(map[time.Duration]time.Duration)}
 			playScript(t, row.members, func(w *world, _ string, _ []string) {
+				w.isUnary = func(string) bool { return row.unary }
 				for _, ttl := range survivalTTLs {
 					for i := range time.Duration(2 * phases) {
 						interval := ttl / 3
@@ -117,10 +133,9 @@ func TestSurvival(t *testing.T) {
 			for _, ttl := range survivalTTLs {
 				gap := g.longest[ttl]
 				t.Logf("TTL %v: renewed %v late", ttl, (gap - ttl/3).Round(10*time.Millisecond))
-				runMustSurvive := row.runSurvives3s || ttl > 3*time.Second
-				if gap >= ttl*5/6 {
+				if gap >= ttl*5/6 && ttl.Seconds() >= row.ttl {
 					t.Errorf("Acquire lost a lock with a TTL of %v", ttl)
-				} else if gap >= ttl*7/12 && runMustSurvive {
+				} else if gap >= ttl*7/12 && ttl.Seconds() >= row.runTTL {
 					t.Errorf("distlock run would stop a command with a TTL of %v, after a gap of %v", ttl, gap)
 				}
 			}

@@ -27,9 +27,9 @@ var ttls = []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second}
 // workload is the part of the world that runs the clients.
 type workload struct {
 	clients     []*client.Client
-	clientHosts []string       // those that faults may hit
-	operator    *client.Client // no fault hits its host
-	unaryHost   string         // its client does not use the stream
+	clientHosts []string               // those that faults may hit
+	operator    *client.Client         // no fault hits its host
+	isUnary     func(host string) bool // its client does not use the stream; may be nil
 	watchers    []*watcher
 	division    division
 	recorder    recorder
@@ -96,7 +96,7 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 		client.WithClock(clock), client.WithDialOptions(network, grpc.WithChainUnaryInterceptor(counts.intercept)),
 		client.WithOwner(host), client.WithLogger(w.logger(host)), client.WithOnWarning(func(client.Warning) {}),
 	}
-	if host == w.unaryHost {
+	if w.isUnary != nil && w.isUnary(host) {
 		options = append(options, client.WithUnary())
 	}
 	c, err := client.New(endpoints, options...)
@@ -109,7 +109,8 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 
 func (w *world) startWorkload() {
 	w.sending = make(chan struct{})
-	w.unaryHost = pick(w.rand, "holder1", "rival", "script", "divider1")
+	unaryHost := pick(w.rand, "holder1", "rival", "script", "divider1")
+	w.isUnary = func(host string) bool { return host == unaryHost }
 	voters := w.current().voters
 	newUser := func(host string) user {
 		w.clientHosts = append(w.clientHosts, host)
