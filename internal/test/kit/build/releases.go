@@ -16,6 +16,7 @@ var Releases = []Version{
 	{"1fb0b80", 10},
 	{"ba02cb0", 11},
 	{"c457b218", 12},
+	{"75a8ad42", 13},
 }
 
 // The first release that has each part.
