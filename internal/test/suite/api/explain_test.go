@@ -84,7 +84,10 @@ func TestExplainThroughFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := rig.StartThree(t)
 		all.Leader().Acquire("a", time.Minute)
-		all[0].Clock.Advance(40 * time.Second)
+		for range 160 { // a member would take one large step for a freeze
+			all[0].Clock.Advance(250 * time.Millisecond)
+			synctest.Wait()
+		}
 		time.Sleep(time.Second) // the followers apply the last entry
 		for consistency, want := range map[pb.Consistency]pb.Party_Renewal{
 			pb.Consistency_CONSISTENCY_LINEARIZABLE: pb.Party_RENEWAL_LATE, pb.Consistency_CONSISTENCY_STALE: pb.Party_RENEWAL_UNSPECIFIED,
