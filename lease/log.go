@@ -13,7 +13,7 @@ import (
 // A Log owns the apply goroutine. It calls Store.Apply for every committed batch, whichever
 // node proposed it.
 type Log interface {
-	// Propose submits one batch without waiting for the disk. done is called exactly once, on
+	// Propose submits one batch, and must not block: renewals would wait too. done is called exactly once, on
 	// one of the log's goroutines, and must not block. It receives the outcome once the batch
 	// is committed (on disk, on a quorum) and applied, ErrNotLeader if the batch definitely
 	// was not appended, or ErrOutcomeUnknown if leadership was lost or the log failed while
