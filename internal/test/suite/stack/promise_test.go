@@ -60,21 +60,36 @@ const (
 	// aftermath is how long after a pause the cluster may still be busy with it. That justifies no pause by itself.
 	aftermath     = 3 * time.Second
 	electionSyncs = 4
+	// lateSyncs is what a late renewal waits for: the write of its lease's mark, and the write that clears it.
+	lateSyncs = 2
 )
 
 // pause is what renewals may still have to wait for: first some time, and then some syncs.
 type pause struct {
-	time  time.Duration
-	syncs float64
-	ended time.Duration // when it was last in progress
+	time    time.Duration
+	syncs   float64
+	ended   time.Duration // when it was last in progress
+	slowest time.Duration // the longest sync time that it has had to accept
 }
 
 func (p *pause) extendTo(d time.Duration, syncs float64) {
 	p.time, p.syncs = max(p.time, d), max(p.syncs, syncs)
 }
 
-// pass lets time pass, and returns when the pause ended.
-func (p *pause) pass(from, to, syncTime time.Duration) time.Duration {
+// pass lets a moment pass, and returns when the pause ended.
+func (p *pause) pass(m moment, to time.Duration, client string) time.Duration {
+	from, syncTime := m.at, m.electionSyncTime(client)
+	if p.syncs < 0.01 {
+		p.syncs, p.slowest = 0, 0
+	} else {
+		p.slowest = max(p.slowest, syncTime)
+	}
+	// If other disks recover, an election stays with its slow candidate, unless that one's disk counts as hung.
+	syncTime = max(syncTime, min(p.slowest, m.slowestSync(m.voters), detectTime))
+	if m.isDown(m.leader) && syncTime > slowSync { // a leader that was told to stop waits for its disk, and then exits
+		p.ended = to
+		return to
+	}
 	waited := min(p.time, to-from)
 	synced := min(time.Duration(p.syncs*float64(syncTime)), to-from-waited)
 	p.time, p.syncs = p.time-waited, p.syncs-float64(synced)/float64(syncTime)
@@ -96,9 +111,9 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 		paused := end
 		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l.client) {
 			t[:i+1].justify(&p, group, l)
-			paused = p.pass(m.at, end, m.electionSyncTime(l.client))
+			paused = p.pass(m, end, l.client)
 		} else {
-			p.extendTo(reconnectTime+detectTime, electionSyncs+2)
+			p.extendTo(reconnectTime+detectTime, electionSyncs+lateSyncs)
 			p.ended = end
 		}
 		total += max(paused-max(m.at, l.renewed), 0)
@@ -135,12 +150,12 @@ func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64
 		return detectTime, 0
 	case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
 		if f.hits(m.leader) || f.hits(l.client) || slices.Contains(group, f.host) {
-			return detectTime, 1
+			return detectTime, lateSyncs
 		}
 	case m.leader != "" && !slices.Contains(group, m.leader) && slices.ContainsFunc(m.voters, f.hits): // the leader may lose its majority
-		return detectTime, 1
+		return detectTime, lateSyncs
 	case f.hits(m.leader) && l.isRun: // a follower that forwards the renewal loses the leader, and waits for the next
-		return 2 * detectTime, 1
+		return 2 * detectTime, lateSyncs
 	}
 	return 0, 0
 }
@@ -223,6 +238,10 @@ func TestPromise(t *testing.T) {
 		m.changing = "n4"
 		return m
 	}
+	elected := func(m moment) moment {
+		m.term = 1
+		return m
+	}
 	// n1 leads at first, and the last acknowledged renewal is sent at 10 s.
 	for name, row := range map[string]struct {
 		changes  timeline
@@ -234,19 +253,24 @@ func TestPromise(t *testing.T) {
 		"the leader's disk hangs": {timeline{at(11*s, "n1", disks(hangs, 0, 0))}, 5 * s, true},
 		"a member with a hung disk makes the majority": {timeline{at(1*s, "n2", disks(hangs, 0, 0)), at(11*s, "n2", disks(hangs, 0, 0), kill("n3"))}, 5 * s, true},
 		"the leader changes without a reason":          {timeline{at(11*s, "n2", disks(hangs, hangs, hangs))}, 5 * s, true},
-		"the leader dies":                              {timeline{at(11*s, "", kill("n1"))}, 5 * s, true},
-		"the leader dies, syncs take 0.8 s, TTL 10 s":  {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 10 * s, true},
-		"the leader dies, syncs take 0.8 s, TTL 5 s":   {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
-		"the leader dies, another disk hangs":          {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
-		"disks hang during a transfer":                 {timeline{at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs))}, 30 * s, false},
-		"the leader's connections are forgotten":       {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
-		"they are forgotten again in its next term":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
-		"two members die":                              {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
-		"two members were down long before":            {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
-		"a member dies while another joins":            {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
-		"the leader is cut off in one direction":       {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
-		"the client does not reach the leader":         {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
-		"the client reaches only one member":           {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
+		"the leader is lost without a reason":          {timeline{at(9*s, "", disks(hangs, hangs, hangs))}, 30 * s, true},
+		"a transfer is refused while all disks hang": {timeline{
+			at(5*s, "n1", disks(hangs, hangs, hangs)), at(11*s, "n1", disks(hangs, hangs, hangs), fault{kind: transfer, host: "n2"}),
+		}, 5 * s, true},
+		"a member returns just before the leader dies": {timeline{at(1*s, "n1", kill("n3")), at(9*s, "n1"), at(11*s, "", kill("n1"))}, 30 * s, true},
+		"the leader dies": {timeline{at(11*s, "", kill("n1"))}, 5 * s, true},
+		"the leader dies, syncs take 0.8 s, TTL 10 s": {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 10 * s, true},
+		"the leader dies, syncs take 0.8 s, TTL 5 s":  {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
+		"the leader dies, another disk hangs":         {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
+		"disks hang during a transfer":                {timeline{elected(at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs)))}, 30 * s, false},
+		"the leader's connections are forgotten":      {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
+		"they are forgotten again in its next term":   {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
+		"two members die":                             {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
+		"two members were down long before":           {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
+		"a member dies while another joins":           {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
+		"the leader is cut off in one direction":      {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
+		"the client does not reach the leader":        {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
+		"the client reaches only one member":          {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
 	} {
 		faults := append(timeline{at(0, "n1")}, row.changes...)
 		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s}); got != row.promised {
