@@ -34,15 +34,17 @@ func (in *inbox) installSnapshot(request *raft.InstallSnapshotRequest, data io.R
 	if isKnown || !heartbeat.Success {
 		return &raft.InstallSnapshotResponse{RPCHeader: heartbeat.RPCHeader, Term: heartbeat.Term, Success: heartbeat.Success}, nil
 	}
+	isLonger := in.node.raft.LastIndex() > index
 	response, err := in.call(request, data)
-	if installed, ok := response.(*raft.InstallSnapshotResponse); ok && installed.Success {
+	if installed, ok := response.(*raft.InstallSnapshotResponse); ok && installed.Success && isLonger {
 		err = in.rewind(index, term)
 	}
 	return response, err
 }
 
 // rewind corrects raft's last index after a snapshot has replaced a longer log, such as a former leader's.
-// Raft 1.7.3 keeps that index, and would reject the entries that follow the snapshot.
+// Raft 1.7.3 keeps that index, and would reject the entries that follow the snapshot. It cannot win an election
+// and append entries meanwhile, because the log that it remembers lacks committed ones.
 func (in *inbox) rewind(index, term uint64) error {
 	for in.node.raft.LastIndex() > index { // repeats if raft's term has risen meanwhile
 		request := &raft.AppendEntriesRequest{RPCHeader: fromNobody, Term: in.node.raft.CurrentTerm(), Entries: logstore.Rewind(index, term)}

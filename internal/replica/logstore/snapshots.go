@@ -46,7 +46,9 @@ type snapshots struct {
 }
 
 // Create implements raft.SnapshotStore.
-func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, servers raft.Configuration,
+	configIndex uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	err := s.checkDir()
 	if err == nil {
 		err = s.saveVote()

@@ -262,15 +262,17 @@ func TestPromise(t *testing.T) {
 		"the leader dies, syncs take 0.8 s, TTL 10 s": {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 10 * s, true},
 		"the leader dies, syncs take 0.8 s, TTL 5 s":  {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
 		"the leader dies, another disk hangs":         {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
-		"disks hang during a transfer":                {timeline{elected(at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs)))}, 30 * s, false},
-		"the leader's connections are forgotten":      {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
-		"they are forgotten again in its next term":   {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
-		"two members die":                             {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
-		"two members were down long before":           {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
-		"a member dies while another joins":           {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
-		"the leader is cut off in one direction":      {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
-		"the client does not reach the leader":        {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
-		"the client reaches only one member":          {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
+		"disks hang during a transfer": {timeline{
+			elected(at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs))),
+		}, 30 * s, false},
+		"the leader's connections are forgotten":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
+		"they are forgotten again in its next term": {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
+		"two members die":                           {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
+		"two members were down long before":         {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
+		"a member dies while another joins":         {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
+		"the leader is cut off in one direction":    {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
+		"the client does not reach the leader":      {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
+		"the client reaches only one member":        {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
 	} {
 		faults := append(timeline{at(0, "n1")}, row.changes...)
 		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s}); got != row.promised {
