@@ -399,11 +399,11 @@ func (r *renewal) removeTask(s *session, added time.Duration) {
 	copy(s.tasks, older) // usually there are none
 }
 
-// mayBeAlive reports whether the server may still have the lease.
+// mayBeAlive reports whether the server may still have the lease. One that is in doubt can be confirmed at any age.
 func (r *renewal) mayBeAlive(s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !s.gone && (!s.ended && !s.stopped || r.now() <= s.tried+maxLifetime(s.ttl))
+	return !s.gone && (!s.ended || r.now() <= s.tried+maxLifetime(s.ttl))
 }
 
 // latestExpiry returns the time by which the lease will have expired if it is not renewed.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // outageScene has a durable server that can be stopped, and a holder whose route to it can be cut.
@@ -366,4 +368,38 @@ func (s *outageScene) letAnotherLead() {
 		s.Fatal(err)
 	}
 	s.route.move(s.address)
+}
+
+// TestReleaseOutlastsDoubtOfItsLease loses a release for so long that the client stops renewing. The lease survives
+// all the same, because the server goes down.
+func TestReleaseOutlastsDoubtOfItsLease(t *testing.T) {
+	runOutageScene(t, func(s *outageScene) {
+		var isRepaired atomic.Bool
+		c := s.route.client(s.T, client.WithOnWarning(func(client.Warning) {}), (&tap{out: func(op *pb.Operation) *pb.Answer {
+			if op.GetRelease() != nil && !isRepaired.Load() {
+				return dropOperation
+			}
+			return nil
+		}}).option())
+		lease, err := c.Grant(s.Context(), 30*time.Second, client.MaxDoubt(5*time.Minute))
+		if err != nil {
+			s.Fatal(err)
+		}
+		l, err := lease.Acquire(s.Context(), "job")
+		if err != nil {
+			s.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		l.Release(ctx)
+		time.Sleep(45 * time.Second)
+		s.stopServer()
+		time.Sleep(time.Minute)
+		isRepaired.Store(true)
+		s.startServer()
+		time.Sleep(time.Minute)
+		if tokens, _ := lockState(s.T, s.operator, "job"); len(tokens) != 0 {
+			s.Errorf("the released lock is still held with the tokens %v", tokens)
+		}
+	})
 }
