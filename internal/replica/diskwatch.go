@@ -116,7 +116,7 @@ func (w *diskWatch) handOver(successor raft.Server) {
 	w.logger.Warn("this member's disk is much slower than the other members'; transferring leadership",
 		zap.Duration("syncTime", w.disk.SyncTime()), zap.String("successor", peer.Name(successor.ID)))
 	if err := w.membership.change(func() error {
-		_, err := w.membership.transfer(string(successor.ID))
+		_, err := w.membership.transfer(string(successor.ID), func() bool { return len(w.fasterSuccessors()) >= w.quorum() })
 		return err
 	}); err != nil {
 		w.logger.Info("leadership transfer failed", zap.Error(err))

@@ -164,7 +164,7 @@ func (e *elector) extendCandidacy() {
 // majority would vote for it. Members take turns, because simultaneous candidates split the vote.
 func (e *elector) campaign(term uint64, waited time.Duration) {
 	all := voters(e.configuration().Servers)
-	if !contains(all, e.self) {
+	if !contains(all, e.self) || e.retired.Load() {
 		return
 	}
 	if len(all) == 1 {

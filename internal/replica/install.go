@@ -2,21 +2,29 @@ package replica
 
 import (
 	"io"
+	"time"
 
 	"github.com/hashicorp/raft"
+	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/replica/logstore"
+	"github.com/distlock/distlock/internal/replica/peer"
 )
 
 // receiveSnapshot downloads a leader's snapshot, and only then installs it. Raft would read it on its main
 // loop, and so could not vote for as long as the sender is silent.
 func (in *inbox) receiveSnapshot(request *raft.InstallSnapshotRequest, data io.Reader) (response any, err error) {
+	logger := in.node.logger.With(zap.String("leader", peer.Name(raft.ServerID(request.ID))), zap.Int64("bytes", request.Size))
+	logger.Info("receiving a snapshot, because this member is too far behind the leader's log")
+	began := time.Now()
 	file, err := in.node.disk.Download(data, request.Size)
 	if err != nil {
+		logger.Info("did not receive the whole snapshot; the leader will send it again", zap.Error(err))
 		_, _ = io.Copy(io.Discard, data) // the transport would take the rest for the next message
 		return nil, err
 	}
 	defer file.Close()
+	logger.Info("received the snapshot", zap.Duration("took", time.Since(began).Round(time.Millisecond)))
 	in.inTurn(func() { response, err = in.installSnapshot(request, file) })
 	return response, err
 }

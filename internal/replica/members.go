@@ -51,7 +51,7 @@ func (r *Replica) TransferLeadership(id string) (leader string, err error) {
 	}
 	r.membership.changing.Lock()
 	defer r.membership.changing.Unlock()
-	return r.membership.transfer(id)
+	return r.membership.transfer(id, nil)
 }
 
 // Role returns this node's role: voter, learner, or "" if it is not a member.
@@ -93,6 +93,7 @@ type membership struct {
 	leadership *leadership
 	confirmer  *confirmer
 	changing   changeLock
+	failedAt   time.Time // when a transfer last failed after it had paused the renewals; changing guards it
 }
 
 // changeLock is held for the duration of a membership change or leadership transfer. Its holder
@@ -284,7 +285,7 @@ func (m *membership) remove(id string) error {
 	case s.Suffrage == raft.Voter && m.voterCount() == 1:
 		return memberError(id, "it is the only voter")
 	case s.ID == m.self:
-		if _, err := m.transfer(""); err != nil {
+		if _, err := m.transfer("", nil); err != nil {
 			return err
 		}
 		return m.notLeader()

@@ -45,8 +45,10 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 // syncsPerTransfer is how many syncs each step of a transfer may take.
 const syncsPerTransfer = 4
 
-// transfer transfers leadership and returns the new leader's name.
-func (m *membership) transfer(id string) (string, error) {
+// transfer transfers leadership and returns the new leader's name. isNeeded, unless it is nil, can call the transfer
+// off after the disks have been tested, which takes long if they are slow.
+func (m *membership) transfer(id string, isNeeded func() bool) (string, error) {
+	m.life.sleep(m.cfg.ElectionTimeout - time.Since(m.failedAt)) // lets the renewals through that the last attempt has held up
 	to, err := m.transferTarget(id)
 	if err != nil {
 		return "", err
@@ -55,8 +57,12 @@ func (m *membership) transfer(id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if isNeeded != nil && !isNeeded() {
+		return "", memberError(peer.Name(to.ID), "its disk is no longer much faster than the leader's")
+	}
 	term := m.raft.CurrentTerm()
 	if err := m.endTerm(to, syncsPerTransfer*syncTime); err != nil {
+		m.failedAt = time.Now()
 		if errors.Is(err, raft.ErrNotLeader) {
 			return "", m.notLeader()
 		}
@@ -124,7 +130,13 @@ func (c *core) isTooSlowToSucceed(successorsSync, leadersSync time.Duration) boo
 	return successorsSync > c.cfg.ElectionTimeout/4 && isMuchSlower(successorsSync, leadersSync)
 }
 
-var errSlowSuccessor = errors.New("its disk has become much slower than the leader's")
+var (
+	errSlowSuccessor     = errors.New("its disk has become much slower than the leader's")
+	errStoppingSuccessor = errors.New("it is shutting down")
+)
+
+// Retire keeps this node from becoming the leader while its server shuts down, unless no other member can.
+func (r *Replica) Retire() { r.retired.Store(true) }
 
 // takeOver handles the TimeoutNow that ends a transfer. The message has no term, and would depose any leader
 // however late it arrives, so this node first asks the sender whether the transfer is still under way.
@@ -132,6 +144,8 @@ func (in *inbox) takeOver(request *raft.TimeoutNowRequest) (any, error) {
 	node, sender := in.node, peer.Endpoint{ID: raft.ServerID(request.ID), Address: string(request.Addr)}
 	about, err := node.peers.About(sender, node.cfg.ElectionTimeout/4)
 	switch {
+	case node.retired.Load():
+		return nil, errStoppingSuccessor
 	case err != nil || about.Successor == nil: // it is silent, or runs an older build
 		if _, leader := node.raft.LeaderWithID(); leader != sender.ID {
 			return nil, errObsolete

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -19,7 +20,11 @@ import (
 type watchdog struct {
 	*core
 	suspicion chan struct{} // capacity 1: this node may have been removed
+	unknown   atomic.Bool   // see IsUnknown
 }
+
+// IsUnknown reports whether this node's addition was never committed, although its own log has it. A failover can cause that.
+func (r *Replica) IsUnknown() bool { return r.watchdog.unknown.Load() && r.leader.get().id == "" }
 
 // leaderlessCause is the reason that there is no leader, as far as a member can tell.
 type leaderlessCause int
@@ -100,16 +105,20 @@ func (w *watchdog) suspectRemoval() {
 // probeMembers asks the known members whether this node is still one of them. It returns those
 // that do not accept it, with the reasons.
 func (w *watchdog) probeMembers() map[raft.ServerID]error {
-	missing := make(map[raft.ServerID]error)
+	missing, unaware := make(map[raft.ServerID]error), 0
 	for _, s := range without(w.servers(), w.self) {
 		err := w.peers.Probe(peer.EndpointOf(s), time.Second)
 		if removed, ok := errors.AsType[*peer.RemovedError](err); ok {
 			w.stopIfRemoved(removed.Index)
+			if s.Suffrage == raft.Voter && removed.Index < w.configuration().Index {
+				unaware++
+			}
 		}
 		if err != nil {
 			missing[s.ID] = err
 		}
 	}
+	w.unknown.Store(unaware >= w.quorum())
 	return missing
 }
 

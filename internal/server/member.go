@@ -75,6 +75,9 @@ func (s *Server) join(ctx context.Context) error {
 	var retryAt time.Time // the earliest time for the next join request
 	for {
 		role := s.replica.Role()
+		if s.replica.IsUnknown() {
+			role = ""
+		}
 		switch {
 		case role == "" && s.cfg.Join != "" && !added && !s.cfg.Clock.Now().Before(retryAt): // join only once: a later removal is deliberate
 			err := s.requestJoin(ctx)
@@ -102,8 +105,8 @@ func (s *Server) join(ctx context.Context) error {
 				}
 			}
 		case role == "":
-		case role == lease.RoleLearner && s.cfg.Join != "" && !s.cfg.Learner:
-			if s.requestPromotion(ctx) {
+		case role == lease.RoleLearner && s.cfg.Join != "":
+			if s.finishJoining(ctx) {
 				return nil
 			}
 		default:
@@ -211,9 +214,15 @@ func (s *Server) requestJoin(ctx context.Context) error {
 	return s.replica.Joined(resp.GetClusterId())
 }
 
-// requestPromotion asks the leader to promote this learner, which succeeds once it has caught up.
-func (s *Server) requestPromotion(ctx context.Context) (promoted bool) {
-	conn, _, err := s.replica.Leader(ctx, 0)
+// finishJoining waits briefly until a leader has contacted this learner. Unless it is to stay a learner, it then
+// requests its promotion, which succeeds once it has caught up.
+func (s *Server) finishJoining(ctx context.Context) (done bool) {
+	wait, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	conn, _, err := s.replica.Leader(wait, 0)
+	if s.cfg.Learner {
+		return err == nil
+	}
 	if err == nil && conn != nil { // conn is nil if this node is the leader
 		_, err = pb.NewClusterServiceClient(conn).PromoteMember(transport.AsMember(ctx), &pb.PromoteMemberRequest{Id: s.replica.MemberID()})
 	}

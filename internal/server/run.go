@@ -65,6 +65,7 @@ func (s *Server) Run(ctx context.Context) error {
 	if err == nil {
 		s.cfg.Logger.Info("shutting down; waiting for in-flight calls", zap.Duration("within", s.cfg.DrainTimeout))
 		if s.isMember() {
+			s.replica.Retire()
 			s.transferLeadership(drainCtx)
 			s.letClientsMove(drainCtx)
 		}

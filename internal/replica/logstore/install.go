@@ -2,7 +2,6 @@ package logstore
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"math"
@@ -45,7 +44,7 @@ func (d *Store) Download(from io.Reader, size int64) (*Download, error) {
 			d.snapshotFailed(err)
 		}
 		download.Close()
-		return nil, fmt.Errorf("failed to receive a snapshot: %w", err)
+		return nil, err
 	}
 	return download, nil
 }

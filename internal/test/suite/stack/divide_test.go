@@ -81,7 +81,11 @@ func (w *world) checkDivision() {
 	for deadline := w.now() + recoveryTime; w.now() < deadline && w.divisionProblem() != "" && !w.failed(); {
 		w.advance(500 * time.Millisecond)
 	}
-	if problem := w.divisionProblem(); problem != "" {
+	if problem := w.divisionProblem(); problem != "" && !w.failed() {
+		locks, _, _ := w.operator.ListAll(w.ctx, "group/")
+		for _, lock := range locks {
+			w.notef("%s has the holders %+v and the waiters %+v", lock.Name, lock.Holders, lock.Waiters)
+		}
 		w.failf("DIVIDE: %s", problem)
 	}
 }

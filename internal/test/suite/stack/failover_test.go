@@ -2,11 +2,13 @@ package stack
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/lease"
 )
 
 // These tests each need one of the rules in client/DESIGN.md, and a cluster with faulty links.
@@ -230,4 +232,31 @@ func TestSearchForServerDoesNotShortenWait(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestJoinSurvivesUncommittedAddition lets only the new member receive the entry that adds it.
+func TestJoinSurvivesUncommittedAddition(t *testing.T) {
+	defer ignoreStoppedRaft()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		defer w.close()
+		w.kinds = []kind{replacement}
+		w.startCluster(3)
+		leader, joining := w.current().leader, w.member("n4")
+		followers := slices.DeleteFunc(slices.Clone(w.current().voters), func(name string) bool { return name == leader })
+		w.begin(fault{kind: hungDisk, until: hangs, syncs: map[string]time.Duration{followers[0]: hangs, followers[1]: hangs}})
+		joining.inService, joining.join = true, w.member(followers[0]).client.String()
+		for joining.replica() == nil || joining.replica().Role() == "" {
+			w.advance(tick)
+		}
+		w.begin(fault{kind: killed, host: leader, until: hangs})
+		for _, name := range followers {
+			w.begin(fault{kind: powerCut, host: name, until: w.now()})
+		}
+		w.endFaults(func(f fault) bool { return f.kind == hungDisk })
+		w.advance(10 * time.Second)
+		if role := joining.replica().Role(); role != lease.RoleVoter {
+			t.Errorf("the new member is a %s, want a voter", role)
+		}
+	})
 }

@@ -129,7 +129,7 @@ func (t timeline) justify(p *pause, group []string, l loss) {
 	if len(m.faults) > len(before.faults) {
 		p.extendTo(m.delayBy(m.faults[len(m.faults)-1], group, l))
 	}
-	slowsDown := m.slowestSync(group) > before.slowestSync(group)
+	slowsDown := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > before.syncTime(member) })
 	mayBeMarked := p.ended > l.renewed // then its next renewal waits for the disks
 	if slowsDown && (isRecent || mayBeMarked || m.isTransferring()) {
 		p.extendTo(0, electionSyncs)
