@@ -191,7 +191,7 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 }
 
 // readyVoters returns the other voters that respond and are not waiting for their disks, and how many
-// of them have their turn before this node: those with a longer log, or else a lower ID.
+// of them have their turn before this node: those with a longer log, or else a much faster disk, or else a lower ID.
 func (e *elector) readyVoters(all []raft.Server, answers map[raft.ServerID]*peerpb.AboutResponse) (ready []raft.Server, rank int) {
 	own := e.raft.LastIndex()
 	for _, s := range all {
@@ -200,12 +200,21 @@ func (e *elector) readyVoters(all []raft.Server, answers map[raft.ServerID]*peer
 			continue
 		}
 		ready = append(ready, s)
-		winsTie := about.GetLastIndex() == own && s.ID < e.self
+		winsTie := about.GetLastIndex() == own && e.losesTieTo(s.ID, syncTimeOf(about))
 		if about.GetLastIndex() > own || winsTie {
 			rank++
 		}
 	}
 	return ready, rank
+}
+
+// losesTieTo orders this node and a member with an equally long log. An election waits for the winner's disk four times.
+func (e *elector) losesTieTo(member raft.ServerID, syncTime time.Duration) bool {
+	own := e.disk.SyncTime()
+	if syncTime > 0 && isMuchSlower(max(own, syncTime), min(own, syncTime)) { // older builds report 0
+		return syncTime < own
+	}
+	return member < e.self
 }
 
 // winsPreVote sends raft's pre-vote request to the ready voters. A voter grants it only if it has no

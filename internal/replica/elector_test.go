@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -250,6 +251,23 @@ func TestForwardingReconnectsAfterPartition(t *testing.T) {
 		c.healAll()
 		if after, _, err := follower.Leader(t.Context(), 0); err != nil || after == before {
 			t.Errorf("after the partition, Leader returned the old connection or the error %v", err)
+		}
+	})
+}
+
+func TestSlowDiskTakesLastTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		l := s.leader()
+		slow := s.nodes[slices.Min(s.others(l))]
+		s.disks[slow.nodeID].Set(400 * time.Millisecond)
+		acquire(t, l.Replica, 0)
+		s.waitConverged(l)
+		followers := without(l.servers(), l.self)
+		for n, want := range map[*node]int{slow: 1, s.third(l, slow): 0} {
+			if _, rank := n.elector.readyVoters(followers, n.queryOthers(followers, time.Second)); rank != want {
+				t.Errorf("the rank of %s = %d, want %d", n.nodeID, rank, want)
+			}
 		}
 	})
 }

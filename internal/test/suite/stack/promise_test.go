@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // loss describes a holder whose deadline has passed.
@@ -34,10 +36,11 @@ func isPromised(t timeline, l loss) bool {
 }
 
 // isLossy reports whether a group depends on a link that loses packets, but too few for anyone to give up on it.
-func (m moment) isLossy(group []string, client string) bool {
+// distlock run also has no time to leave a follower that forwards its renewal over such a link.
+func (m moment) isLossy(group []string, l loss) bool {
 	return slices.ContainsFunc(m.faults, func(f fault) bool {
-		slowsLeader := f.hits(m.leader) && !slices.Contains(group, m.leader)
-		return f.kind == lossy && (slowsLeader || f.hits(client))
+		slowsLeader := f.hits(m.leader) && (l.isRun || !slices.Contains(group, m.leader))
+		return f.kind == lossy && (slowsLeader || f.hits(l.client))
 	})
 }
 
@@ -57,6 +60,8 @@ const (
 	reconnectTime = 2 * time.Second
 	// detectTime is how long it takes to give up on a silent leader or connection.
 	detectTime = time.Second
+	// stuckTransferTime is how long Raft rejects changes if the target of a transfer falls silent.
+	stuckTransferTime = 4 * time.Second
 	// aftermath is how long after a pause the cluster may still be busy with it. That justifies no pause by itself.
 	aftermath     = 3 * time.Second
 	electionSyncs = 4
@@ -109,7 +114,7 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 		}
 		m := t[i]
 		paused := end
-		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l.client) {
+		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l) {
 			t[:i+1].justify(&p, group, l)
 			paused = p.pass(m, end, l.client)
 		} else {
@@ -146,6 +151,8 @@ func (t timeline) justify(p *pause, group []string, l loss) {
 // delayBy returns the time and the syncs that a new fault may cost, apart from an election.
 func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64) {
 	switch {
+	case m.blocksTransfer(f):
+		return stuckTransferTime, lateSyncs
 	case f.kind == transfer:
 		return detectTime, 0
 	case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
@@ -158,6 +165,16 @@ func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64
 		return 2 * detectTime, lateSyncs
 	}
 	return 0, 0
+}
+
+// blocksTransfer reports whether a new fault can leave a transfer waiting for its target. One that is cut off beforehand is refused.
+func (m moment) blocksTransfer(f fault) bool {
+	if f.kind == transfer {
+		return max(m.link(m.leader, f.host), m.link(f.host, m.leader)) == memnet.Lossy
+	}
+	return slices.ContainsFunc(m.faults, func(t fault) bool {
+		return t.kind == transfer && t.host != m.leader && f.hits(t.host) && !m.connects(m.leader, t.host)
+	})
 }
 
 func (t timeline) hadRecently(condition func(moment) bool) bool {
