@@ -125,13 +125,14 @@ func (w *diskWatch) handOver(successor raft.Server) {
 
 // fasterSuccessors returns the successors whose disks are much faster than this node's.
 func (w *diskWatch) fasterSuccessors() []raft.Server {
+	minIndex := w.caughtUpIndex()
 	answers := w.queryOthers(voters(w.configuration().Servers), diskCheckInterval)
 	own := w.disk.SyncTime()
 	maps.DeleteFunc(answers, func(_ raft.ServerID, about *peerpb.AboutResponse) bool {
 		theirs := syncTimeOf(about)
 		return theirs == 0 || !isMuchSlower(own, theirs)
 	})
-	return w.successors(answers)
+	return w.successors(answers, minIndex)
 }
 
 // describeSyncTimes returns a log field with each member's sync time, and the longest of them.

@@ -76,7 +76,7 @@ func (w *stallWatch) checkLeadership() {
 		return
 	}
 	w.leader.setIsolated(time.Since(w.majorityAt) > w.cfg.ElectionTimeout)
-	for _, successor := range w.successors(answers) {
+	for _, successor := range w.successors(answers, w.caughtUpIndex()) {
 		if w.canTakeOver(successor) && w.isHung() {
 			w.handOver(successor)
 			return

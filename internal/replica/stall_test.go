@@ -189,7 +189,7 @@ func TestHungLeaderTestsIdleDisks(t *testing.T) {
 			s := newDiskScene(t, 5)
 			old, renewals := s.leader(), s.renewals()
 			s.hang(old)
-			best := old.successors(old.queryOthers(old.servers(), time.Second))[0]
+			best := old.successors(old.queryOthers(old.servers(), time.Second), 0)[0]
 			s.disks[peer.Name(best.ID)].Set(hangs)
 			time.Sleep(5 * time.Second)
 			s.awaitCommit(100*time.Millisecond, old)

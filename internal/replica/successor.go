@@ -10,9 +10,10 @@ import (
 	peerpb "github.com/distlock/distlock/proto/distlock/peer/v1"
 )
 
-// successors is rankSuccessors for this node's voters and log.
-func (c *core) successors(answers map[raft.ServerID]*peerpb.AboutResponse) []raft.Server {
-	return rankSuccessors(voters(c.configuration().Servers), answers, c.raft.CurrentTerm(), c.caughtUpIndex())
+// successors is rankSuccessors for this node's voters and term. minIndex must date from before the query,
+// because the log grows while that waits for a silent member.
+func (c *core) successors(answers map[raft.ServerID]*peerpb.AboutResponse, minIndex uint64) []raft.Server {
+	return rankSuccessors(voters(c.configuration().Servers), answers, c.raft.CurrentTerm(), minIndex)
 }
 
 // caughtUpIndex returns the index from which a member counts as caught up.

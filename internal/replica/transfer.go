@@ -25,11 +25,12 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 		}
 	}
 	var ranked []raft.Server
+	minIndex := m.caughtUpIndex()
 	if id == "" {
-		ranked = m.successors(m.probeOthers(others, 2*diskCheckInterval))
+		ranked = m.successors(m.probeOthers(others, 2*diskCheckInterval), minIndex)
 	}
 	if len(ranked) == 0 {
-		ranked = m.successors(m.live(others, 1))
+		ranked = m.successors(m.live(others, 1), minIndex)
 	}
 	for _, s := range ranked {
 		if !m.transport.isUnreachable(s.ID) {

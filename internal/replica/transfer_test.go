@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // TestFailingTransfersLeaveTimeForRenewals repeats a transfer whose target cannot be told to take over.
@@ -55,5 +57,27 @@ func TestHandoverIsCalledOff(t *testing.T) {
 		s.setAll(600 * time.Millisecond)
 		time.Sleep(20 * time.Second)
 		s.wantElections(term, 0)
+	})
+}
+
+// TestBusyLeaderFindsSuccessorBesideSilentMember lets the log grow while the leader waits for the silent one.
+func TestBusyLeaderFindsSuccessorBesideSilentMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, withShortLog)
+		l := c.leader()
+		waitForLevel(t, l.Replica, machine.NewestLevel)
+		c.waitConverged(l)
+		c.net.set(true, bothDirections(l.nodeID, c.others(l)[0])...)
+		var load sync.WaitGroup
+		defer load.Wait()
+		load.Go(func() {
+			for range 20 {
+				time.Sleep(100 * time.Millisecond)
+				commit(l)
+			}
+		})
+		if _, err := l.membership.transferTarget(""); err != nil {
+			t.Errorf("transferTarget = %v, want the member that responds", err)
+		}
 	})
 }

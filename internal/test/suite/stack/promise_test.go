@@ -136,7 +136,8 @@ func (t timeline) justify(p *pause, group []string, l loss) {
 	}
 	slowsDown := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > before.syncTime(member) })
 	mayBeMarked := p.ended > l.renewed // then its next renewal waits for the disks
-	if slowsDown && (isRecent || mayBeMarked || m.isTransferring()) {
+	mayBeLeaving := m.isTransferring() || (before.leader != "" && before.mayReplace(before.leader, group))
+	if slowsDown && (isRecent || mayBeMarked || mayBeLeaving) {
 		p.extendTo(0, electionSyncs)
 	}
 	termEnds := before.leader != "" && (m.leader != before.leader || m.term != before.term)
