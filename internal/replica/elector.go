@@ -2,6 +2,8 @@ package replica
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -127,7 +129,7 @@ func (e *elector) forgetLeader(term uint64) bool {
 
 // replaceLeader returns once there is a leader, or the node stops.
 func (e *elector) replaceLeader() {
-	defer e.leader.setInMinority(false)
+	defer e.leader.setCutOff(false)
 	timeout := e.cfg.ElectionTimeout
 	began := time.Now()
 	term, turnsBegan := e.raft.CurrentTerm(), began
@@ -177,7 +179,7 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 		answers = e.queryOthers(without(all, e.lost), e.cfg.ElectionTimeout/4)
 		ready, rank = e.readyVoters(all, answers)
 	}
-	e.leader.setInMinority(len(answers)+1 < e.quorum())
+	e.leader.setCutOff(e.isCutOff(answers, waited))
 	if waited < time.Duration(rank)*e.cfg.ElectionTimeout/4 || !e.winsPreVote(term+1, all, ready) {
 		return
 	}
@@ -188,6 +190,13 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 		return
 	}
 	e.transport.inbox.inject(&raft.TimeoutNowRequest{RPCHeader: e.rpcHeader()})
+}
+
+// isCutOff reports whether too few voters respond for an election, or whether they have a leader that does not reach
+// this node. After a failure, the others need a moment to give up on the leader too.
+func (e *elector) isCutOff(answers map[raft.ServerID]*peerpb.AboutResponse, waited time.Duration) bool {
+	othersHaveLeader := slices.ContainsFunc(slices.Collect(maps.Values(answers)), (*peerpb.AboutResponse).GetHasLeader)
+	return len(answers)+1 < e.quorum() || (othersHaveLeader && waited > e.cfg.ElectionTimeout/4)
 }
 
 // readyVoters returns the other voters that respond and are not waiting for their disks, and how many

@@ -232,7 +232,7 @@ func TestMinorityLetsRenewalsGo(t *testing.T) {
 			t.Error("another call did not wait for a leader")
 		}
 		c.healAll()
-		eventually(t, "renewals wait again", func() bool { return !follower.leader.inMinority.Load() })
+		eventually(t, "renewals wait again", func() bool { return !follower.leader.cutOff.Load() })
 	})
 }
 
@@ -269,5 +269,21 @@ func TestSlowDiskTakesLastTurn(t *testing.T) {
 				t.Errorf("the rank of %s = %d, want %d", n.nodeID, rank, want)
 			}
 		}
+	})
+}
+
+func TestFollowerWithoutItsLeaderLetsRenewalsGo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		c.waitConverged(l)
+		follower := c.nodes[c.others(l)[0]]
+		_, tenure, _ := follower.Leader(t.Context(), 0)
+		c.net.set(true, bothDirections(l.nodeID, follower.nodeID)...)
+		<-tenure.Done()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		elapsed.AtMost(t, DefaultElectionTimeout/2, "a renewal's wait for a leader", func() { follower.Leader(ctx, 0) })
+		c.healAll()
 	})
 }

@@ -17,7 +17,7 @@ import (
 // Leader waits until a leader is known. It returns a connection for forwarding calls to it, or
 // nil if this node is the leader, and a context that is canceled when that node is no longer
 // known to lead. Each lane has its own connection, so that a congested lane does not block the
-// others. A renewal does not wait on a node that reaches no majority, because its client may reach one.
+// others. A renewal does not wait on a node that is cut off, because its client may reach a better one.
 func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterface, context.Context, error) {
 	for r.Err() == nil {
 		l, tenure, changed := r.leader.watch()
@@ -27,7 +27,7 @@ func (r *Replica) Leader(ctx context.Context, lane int) (grpc.ClientConnInterfac
 		case l.id != "" && l.id != r.self:
 			conn, err := r.peers.Conn(tenure, l.endpoint(), peer.KindForward, lane)
 			return conn, tenure, err
-		case lane < lease.RenewalLanes && r.leader.inMinority.Load():
+		case lane < lease.RenewalLanes && r.leader.cutOff.Load():
 			return nil, nil, lease.ErrNotLeader
 		}
 		select {
@@ -67,8 +67,8 @@ func (l leader) endpoint() peer.Endpoint { return peer.Endpoint{ID: l.id, Addres
 
 // leaderTracker holds the known leader, and wakes goroutines that wait for it to change.
 type leaderTracker struct {
-	isolated   atomic.Bool // see stallWatch; it hides this node's own leadership
-	inMinority atomic.Bool // this node has no leader, and too few voters respond to elect one
+	isolated atomic.Bool // see stallWatch; it hides this node's own leadership
+	cutOff   atomic.Bool // this node has no leader, and cannot expect one soon
 
 	mu        sync.Mutex
 	current   leader
@@ -109,8 +109,8 @@ func (t *leaderTracker) setIsolated(isolated bool) {
 	}
 }
 
-func (t *leaderTracker) setInMinority(inMinority bool) {
-	if t.inMinority.Swap(inMinority) != inMinority {
+func (t *leaderTracker) setCutOff(cutOff bool) {
+	if t.cutOff.Swap(cutOff) != cutOff {
 		t.wake()
 	}
 }

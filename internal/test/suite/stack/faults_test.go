@@ -29,7 +29,7 @@ type injector struct {
 // families lists the kinds of faults. A kind that appears twice is twice as likely.
 var families = [][]kind{
 	{slowDisk, hungDisk, hungDisk, unevenDisks, allDisks, allDisks},
-	{powerCut, killed, stopped, paused, blackout},
+	{powerCut, killed, stopped, paused, hostStall, hostStall, blackout},
 	{partition, partition, partition, lossy, clientCut, forgotten, reset},
 	{transfer, replacement, replacement},
 }
@@ -148,6 +148,10 @@ func (w *world) inject(k kind, target string) {
 		return
 	case replacement:
 		w.beginReplacement(target)
+		return
+	case hostStall:
+		w.inject(hungDisk, target)
+		w.inject(paused, target)
 		return
 	case blackout:
 		for _, name := range names {

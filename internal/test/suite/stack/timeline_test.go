@@ -20,6 +20,7 @@ const (
 	killed      kind = "kill"
 	stopped     kind = "stop" // as by SIGTERM
 	paused      kind = "pause"
+	hostStall   kind = "stalled host"     // a hung disk and a pause, which end separately
 	partition   kind = "partition"        // between members
 	clientCut   kind = "client partition" // between a client and members
 	lossy       kind = "packet loss"      // between members, or between a client and members

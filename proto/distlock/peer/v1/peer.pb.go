@@ -186,7 +186,9 @@ type AboutResponse struct {
 	Successor *string `protobuf:"bytes,13,opt,name=successor,proto3,oneof" json:"successor,omitempty"`
 	// Whether it is not Raft's leader. The field leader is also false while a new leader
 	// prepares to serve. False from builds that do not report it.
-	NotLeading    bool `protobuf:"varint,14,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	NotLeading bool `protobuf:"varint,14,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	// Whether it knows a leader. False from builds that do not report it.
+	HasLeader     bool `protobuf:"varint,15,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -315,6 +317,13 @@ func (x *AboutResponse) GetSuccessor() string {
 func (x *AboutResponse) GetNotLeading() bool {
 	if x != nil {
 		return x.NotLeading
+	}
+	return false
+}
+
+func (x *AboutResponse) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
 	}
 	return false
 }
@@ -509,7 +518,7 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\fAboutRequest\x12\x1d\n" +
 	"\n" +
 	"probe_disk\x18\x01 \x01(\bR\tprobeDisk\x12\x19\n" +
-	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"\xb5\x04\n" +
+	"\brelay_to\x18\x02 \x01(\tR\arelayTo\"\xd4\x04\n" +
 	"\rAboutResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12\x18\n" +
@@ -528,7 +537,9 @@ const file_distlock_peer_v1_peer_proto_rawDesc = "" +
 	"\bsettings\x18\f \x03(\v2-.distlock.peer.v1.AboutResponse.SettingsEntryR\bsettings\x12!\n" +
 	"\tsuccessor\x18\r \x01(\tH\x00R\tsuccessor\x88\x01\x01\x12\x1f\n" +
 	"\vnot_leading\x18\x0e \x01(\bR\n" +
-	"notLeading\x1aV\n" +
+	"notLeading\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x0f \x01(\bR\thasLeader\x1aV\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.distlock.peer.v1.SettingR\x05value:\x028\x01B\f\n" +
