@@ -95,7 +95,14 @@ func (w *world) injectFaults(d time.Duration) {
 			target = leader
 		}
 		w.inject(pick(w.rand, w.kinds...), target)
-		if w.advanceUntil(time.Duration(w.rand.ExpFloat64()*float64(w.meanGap)), w.largeWrite) {
+		gap := time.Duration(w.rand.ExpFloat64() * float64(w.meanGap))
+		if w.largeWrite != nil && w.rand.IntN(2) == 0 { // members that return get large messages
+			w.advance(gap)
+			w.endFaults(func(fault) bool { return w.rand.IntN(2) == 0 })
+			w.reconcile()
+			gap = 2 * time.Second
+		}
+		if w.advanceUntil(gap, w.largeWrite) {
 			w.interrupt(*w.writer.Load())
 		}
 		if w.aimsAtRequests {
@@ -104,11 +111,17 @@ func (w *world) injectFaults(d time.Duration) {
 	}
 }
 
-// interrupt strikes one end of a large message, before or after its first packet has arrived.
+// interrupt strikes the link or the sender of a large message, before or after its first packet has arrived.
 func (w *world) interrupt(message link) {
 	w.advance(pick(w.rand, 0, w.latency+w.network.PacketTime/2))
-	w.inject(pick(w.rand, partition, partition, paused, powerCut, reset), pick(w.rand, message.from, message.to))
-	w.advance(w.meanGap)
+	if w.rand.IntN(3) == 0 {
+		w.inject(pick(w.rand, partition, paused, powerCut, reset), message.from)
+		w.advance(w.meanGap)
+		return
+	}
+	lasts := between(w.rand, tick, 10*time.Second)
+	w.begin(fault{kind: partition, cuts: []link{message}, until: w.now() + lasts})
+	w.advance(pick(w.rand, w.meanGap, 2*lasts)) // its retransmission can take that long
 }
 
 // inject begins one fault.

@@ -82,15 +82,16 @@ func (p *pause) extendTo(d time.Duration, syncs float64) {
 }
 
 // pass lets a moment pass, and returns when the pause ended.
-func (p *pause) pass(m moment, to time.Duration, client string) time.Duration {
+func (p *pause) pass(m moment, to time.Duration, group []string, client string) time.Duration {
 	from, syncTime := m.at, m.electionSyncTime(client)
 	if p.syncs < 0.01 {
 		p.syncs, p.slowest = 0, 0
 	} else {
 		p.slowest = max(p.slowest, syncTime)
 	}
-	// If other disks recover, an election stays with its slow candidate, unless that one's disk counts as hung.
-	syncTime = max(syncTime, min(p.slowest, m.slowestSync(m.voters), detectTime))
+	// An election may use a slow disk of the group, or one that was needed when it began, unless that counts as hung.
+	slow := max(m.slowestSync(group), min(p.slowest, m.slowestSync(m.voters)))
+	syncTime = max(syncTime, min(slow, detectTime))
 	if m.isDown(m.leader) && syncTime > slowSync { // a leader that was told to stop waits for its disk, and then exits
 		p.ended = to
 		return to
@@ -116,12 +117,15 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 		paused := end
 		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l) {
 			t[:i+1].justify(&p, group, l)
-			paused = p.pass(m, end, l.client)
+			paused = p.pass(m, end, group, l.client)
 		} else {
 			p.extendTo(reconnectTime+detectTime, electionSyncs+lateSyncs)
 			p.ended = end
 		}
 		total += max(paused-max(m.at, l.renewed), 0)
+		if i+1 < len(t) && m.isTransferring() && t[i+1].term != m.term { // renewals pause before the term ends
+			total += max(end-max(paused, end-detectTime, l.renewed), 0)
+		}
 	}
 	return total
 }
@@ -132,7 +136,12 @@ func (t timeline) justify(p *pause, group []string, l loss) {
 	m, before := t[len(t)-1], t[len(t)-2]
 	isRecent := m.at < p.ended+aftermath
 	if len(m.faults) > len(before.faults) {
-		p.extendTo(m.delayBy(m.faults[len(m.faults)-1], group, l))
+		f := m.faults[len(m.faults)-1]
+		delay, syncs := m.delayBy(f, group, l)
+		if f.kind == forgotten && delay > 0 { // the search for a connection comes on top of an election
+			delay += min(p.time, detectTime)
+		}
+		p.extendTo(delay, syncs)
 	}
 	slowsDown := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > before.syncTime(member) })
 	mayBeMarked := p.ended > l.renewed // then its next renewal waits for the disks
