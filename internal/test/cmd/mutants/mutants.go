@@ -180,7 +180,7 @@ var mutants = []mutant{
 		"err == nil && resp != nil", "stack"},
 	{"a late snapshot deletes acknowledged entries",
 		"if isKnown || !heartbeat.Success {",
-		"if isKnown && !heartbeat.Success {", "stack"},
+		"if isKnown && !heartbeat.Success {", "replica"},
 	{"raft reads a snapshot from the network",
 		"\tfile, err := in.node.disk.Download(",
 		"\tif in.inTurn(func() { response, err = in.installSnapshot(request, data) }); true {\n" +
