@@ -54,13 +54,12 @@ func (in *inbox) installSnapshot(request *raft.InstallSnapshotRequest, data io.R
 // Raft 1.7.3 keeps that index, and would reject the entries that follow the snapshot. It cannot win an election
 // and append entries meanwhile, because the log that it remembers lacks committed ones.
 func (in *inbox) rewind(index, term uint64) error {
-	for in.node.raft.LastIndex() > index { // repeats if raft's term has risen meanwhile
+	for { // repeats if raft's term has risen meanwhile
 		request := &raft.AppendEntriesRequest{RPCHeader: fromNobody, Term: in.node.raft.CurrentTerm(), Entries: logstore.Rewind(index, term)}
-		if _, err := in.appendEntries(request); err != nil {
+		if response, err := in.appendEntries(request); err != nil || response.Success {
 			return err
 		}
 	}
-	return nil
 }
 
 func (in *inbox) appendEntries(request *raft.AppendEntriesRequest) (*raft.AppendEntriesResponse, error) {
