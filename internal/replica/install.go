@@ -33,7 +33,7 @@ func (in *inbox) receiveSnapshot(request *raft.InstallSnapshotRequest, data io.R
 // Raft 1.7.3 installs any snapshot and deletes the whole log, with the later entries that it has acknowledged.
 func (in *inbox) installSnapshot(request *raft.InstallSnapshotRequest, data io.Reader) (any, error) {
 	// Once raft has answered a heartbeat, it follows the sender and has stored all earlier messages.
-	heartbeat, err := in.appendEntries(&raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Leader: request.Leader, Term: request.Term})
+	heartbeat, err := in.appendEntries(&raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term})
 	if err != nil {
 		return nil, err
 	}
