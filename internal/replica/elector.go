@@ -56,7 +56,7 @@ func (e *elector) awaitLeaderLoss() bool {
 		}
 		wait := e.cfg.ElectionTimeout / 10
 		if _, leader := e.raft.LeaderWithID(); e.raft.State() == raft.Follower {
-			left := e.toleratedSilence(leader) - time.Since(e.lastContact())
+			left := e.toleratedSilence(leader) - time.Since(e.raft.LastContact())
 			if left <= 0 && e.forgetLeader(e.raft.CurrentTerm()) {
 				e.lost = leader
 				return true
@@ -74,16 +74,6 @@ func (e *elector) awaitLeaderLoss() bool {
 		}
 	}
 	return false
-}
-
-// lastContact returns when the leader was last known to be alive. When a hung write returns, raft handles
-// old messages and counts them as contact. So after such a write, only a heartbeat counts.
-func (e *elector) lastContact() time.Time {
-	beat, hungAt := e.transport.heartbeat.Load(), e.hungAt.Load()
-	if beat != nil && hungAt != nil && hungAt.After(beat.at) && beat.term == e.raft.CurrentTerm() {
-		return beat.at
-	}
-	return e.raft.LastContact()
 }
 
 func (e *elector) isLeaderless() bool {
