@@ -9,6 +9,7 @@ import (
 const (
 	minRoundPause, maxRoundPause = 20 * time.Millisecond, time.Second
 	minDialPause, maxDialPause   = 50 * time.Millisecond, 500 * time.Millisecond
+	maxRenewalPause              = 2 * time.Second
 	maxRebalancePause            = 5 * time.Second // to get another member from a load balancer
 	outageGap                    = 2 * time.Second // if no call needs a dial for this long, the next one begins a new outage
 )
@@ -20,6 +21,12 @@ func jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }
 // fraction of that time, so a client notices the end of an election quickly, and is quiet during an outage.
 func roundPause(failing time.Duration) time.Duration {
 	return min(max(failing*2/3, minRoundPause), maxRoundPause)
+}
+
+// renewalPause returns the pause after a failed renewal, before jitter. It is longer while much time is left
+// until the lease's deadline, which leaves the servers to the leases that are more urgent.
+func renewalPause(ttl, left time.Duration) time.Duration {
+	return max(min((left-ttl/3)/4, maxRenewalPause), retryAfter(ttl))
 }
 
 // backoff spaces out dials that many calls may ask for. Its zero value allows one at once.

@@ -33,15 +33,8 @@ func renewAfter(ttl time.Duration) time.Duration { return min(max(ttl/3, 1), 30*
 // the TTL, and distlock run stops its command a twelfth of the TTL later.
 func repeatAfter(ttl time.Duration) time.Duration { return ttl / 12 }
 
-// retryAfter is the pause after a renewal has failed.
+// retryAfter is the shortest pause after a renewal has failed.
 func retryAfter(ttl time.Duration) time.Duration { return min(ttl/20, 500*time.Millisecond) }
-
-// retryPause is retryAfter with jitter. It is longer while half of the TTL is far away, which leaves the
-// servers to the leases that are more urgent.
-func (s *session) retryPause(now time.Duration) time.Duration {
-	untilHalfTTL := s.sent + s.ttl/2 - now
-	return jitter(max(min(untilHalfTTL/4, 2*time.Second), retryAfter(s.ttl)))
-}
 
 // nearlyDue reports whether a renewal is due or almost due, which lets one message carry
 // many renewals. The tolerance is an eighth of the interval since the last renewal, so that
@@ -319,7 +312,7 @@ func (r *renewal) applyRenewal(b *batch, sent time.Duration, resp *pb.KeepAliveR
 		case s.ended, sent < s.sent: // a later renewal has succeeded
 		case err != nil:
 			s.lastErr = err
-			s.next = min(s.next, now+s.retryPause(now))
+			s.next = min(s.next, now+jitter(renewalPause(s.ttl, s.sent+s.ttl*5/6-now)))
 		case resp.Results[i].GetProblem() != nil:
 			s.gone = true
 			r.end(s, leaseLost(resp.Results[i].GetProblem(), s.id))

@@ -79,6 +79,8 @@ func (c *ruleCase) apply(event string, args []string, want string) (action strin
 	switch event {
 	case "round":
 		return milliseconds(roundPause(d))
+	case "retry":
+		return milliseconds(renewalPause(c.circumstances.shortestTTL, d))
 	case "dial":
 		return dialOrWait(c.dials.allow(at, maxDialPause, longest))
 	case "rebalance":

@@ -7,7 +7,7 @@ from typing import List, Optional
 
 import pytest
 
-from distlock.backoff import MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, DialLimit, repeat_after, round_pause
+from distlock.backoff import MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, DialLimit, renewal_pause, repeat_after, round_pause
 from distlock.choice import Choice, State
 from distlock.silence import Circumstances, Silence, tick_interval
 
@@ -45,6 +45,8 @@ class Case:
         seconds = float(arguments[0]) / 1000 if arguments else math.nan
         if event in ("round", "repeat"):
             return milliseconds(round_pause(seconds) if event == "round" else repeat_after(seconds))
+        if event == "retry":
+            return milliseconds(renewal_pause(self.circumstances.shortest_ttl, seconds))
         if event in self.limits:
             return dial_or_wait(self.limits[event].allow(seconds, jitter=lambda pause: pause))
         return self.apply_to_choice(self.choice, event, seconds) if self.choice else self.apply_to_silence(event, seconds, ticks)

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import { DialLimit, MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, repeatAfter, roundPause } from "../src/worker/backoff.js";
+import { DialLimit, MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, renewalPause, repeatAfter, roundPause } from "../src/worker/backoff.js";
 import { Choice, type State, STATES } from "../src/worker/choice.js";
 import { Circumstances, Patience, Silence } from "../src/worker/silence.js";
 
@@ -31,6 +31,7 @@ function silenceEvents(): Events {
   const silence = new Silence(patience);
   let isConnected = true;
   return {
+    retry: ([left]) => renewalPause(circumstances.shortestTtl, Number(left)),
     ttl: ([ttl]) => void (circumstances.shortestTtl = Number(ttl)),
     connected: () => void (isConnected = true),
     dialing: () => void (isConnected = false),

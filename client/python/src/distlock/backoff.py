@@ -76,12 +76,6 @@ def repeat_after(ttl: float) -> float:
     return ttl / 12
 
 
-def renewal_pause(ttl: float, left: float, urgent: bool) -> float:
-    """Returns the pause after a failed renewal: about a tenth of the time that the lease has left.
-
-    urgent means that a caller waits for the renewal, or that a hold ends before the lease does.
-    """
-    if urgent:
-        left = min(left, ttl / 2, 4)
-    left = max(left, min(ttl / 5, 3))  # otherwise the rate would grow without limit near the deadline
-    return jitter(min(left * 2 / 15, MAX_RENEWAL_PAUSE))
+def renewal_pause(ttl: float, left: float) -> float:
+    """Returns the pause after a failed renewal, before jitter. It is longer while much time is left until the lease's deadline."""
+    return max(min((left - ttl / 3) / 4, MAX_RENEWAL_PAUSE), min(ttl / 20, 0.5))

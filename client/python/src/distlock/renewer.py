@@ -14,7 +14,7 @@ import contextlib
 import itertools
 from typing import Any, Callable, Coroutine, Dict, Optional, Set
 
-from .backoff import renewal_pause, repeat_after
+from .backoff import jitter, renewal_pause, repeat_after
 from .callbacks import notify
 from .calls import FOREVER
 from .cleanup import Cleanup
@@ -227,7 +227,7 @@ class Renewer:
         except DistlockError as e:
             lease.stale = lease.stale or (was_stale and number > lease.acknowledged)
             urgent = bool(lease.waiters) or lease.lagging
-            lease.error, pause = e, renewal_pause(lease.ttl, lease.deadline - now(), urgent)
+            lease.error, pause = e, jitter(renewal_pause(lease.ttl, 0 if urgent else lease.deadline - now()))
             if lease.deadline == FOREVER and not isinstance(e, TransientError):  # no deadline would end the retries
                 self.end(lease, e)
         else:
@@ -379,7 +379,7 @@ def renewal_due(lease: LeaseState) -> float:
 def hasten_retry(lease: LeaseState) -> None:
     """Shortens the pause after a failed renewal, because the next one has become urgent."""
     if lease.error and lease.retry_at:
-        lease.retry_at = min(lease.retry_at, lease.last_attempt + renewal_pause(lease.ttl, lease.deadline - now(), urgent=True))
+        lease.retry_at = min(lease.retry_at, lease.last_attempt + jitter(renewal_pause(lease.ttl, left=0)))
 
 
 def loss_error(hold: HoldState, loss: Any) -> LostError:

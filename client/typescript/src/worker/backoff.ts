@@ -76,12 +76,7 @@ export function streamPause(failures: number): number {
   return jitter(Math.min(MIN_STREAM_PAUSE * 2 ** failures, MAX_STREAM_PAUSE));
 }
 
-/**
- * Returns the pause after a failed renewal: about a tenth of the time that the lease has left. `urgent` means that a
- * caller waits for the renewal, or that a hold may end before the lease does.
- */
-export function renewalPause(ttl: number, left: number, urgent: boolean): number {
-  const available = urgent ? Math.min(left, ttl / 2, 4000) : left;
-  const floor = Math.min(ttl / 5, 3000); // otherwise the rate would grow without limit near the deadline
-  return jitter(Math.min((Math.max(available, floor) * 2) / 15, MAX_RENEWAL_PAUSE));
+/** Returns the pause after a failed renewal, before jitter. It is longer while much time is left until the lease's deadline. */
+export function renewalPause(ttl: number, left: number): number {
+  return Math.max(Math.min((left - ttl / 3) / 4, MAX_RENEWAL_PAUSE), Math.min(ttl / 20, 500));
 }

@@ -4,7 +4,7 @@ import { Deadline, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { type DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import { type Handle, toPlain } from "../messages.js";
-import { renewalPause, repeatAfter } from "./backoff.js";
+import { jitter, renewalPause, repeatAfter } from "./backoff.js";
 import type { Cancellation, Signal } from "./cancellation.js";
 import type { Context, RenewedLease } from "./context.js";
 import { isDefinite, lostFrom } from "./failure.js";
@@ -274,7 +274,8 @@ export class LeaseState implements RenewedLease {
 
   #retryAfterPause(): void {
     const urgent = this.#verifications.size > 0 || this.#hasLaggingHold();
-    this.#nextRenewal = Math.min(this.#nextRenewal, now() + renewalPause(this.ttl, this.report.expiry - now(), urgent));
+    const left = urgent ? 0 : this.report.expiry - now();
+    this.#nextRenewal = Math.min(this.#nextRenewal, now() + jitter(renewalPause(this.ttl, left)));
   }
 
   /** Reports whether a hold may have an earlier deadline than the lease, because the last renewal did not vouch for it. */

@@ -5,14 +5,11 @@ import java.util.concurrent.TimeUnit;
 /** Paces one call: it tries each endpoint, then pauses for a third to two thirds of the time that it has been failing. */
 final class Backoff {
     private static final long MAX_RENEWAL_PAUSE = TimeUnit.SECONDS.toNanos(2);
+    private static final long URGENT_RENEWAL_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
     private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(20);
     private static final long MAX_PAUSE = TimeUnit.SECONDS.toNanos(1);
     /** After this time, a wait counts as accepted by its server. */
     static final long MIN_QUEUED = TimeUnit.MILLISECONDS.toNanos(250);
-    /** An urgent renewal is paced as if its lease had at most this long left. */
-    private static final long URGENT_LEFT = TimeUnit.SECONDS.toNanos(4);
-    /** A lease that has less time left is not retried any faster, because the rate would grow without limit. */
-    private static final long MIN_LEFT = TimeUnit.SECONDS.toNanos(3);
 
     private long since = LeaseClock.NEVER;
     /** The failures since the last pause. */
@@ -42,13 +39,8 @@ final class Backoff {
         return ttl / 12;
     }
 
-    /**
-     * Returns the pause after a failed renewal: about a tenth of the time that the lease has left. {@code urgent} means that a caller
-     * waits for the renewal, or that a hold may end before the lease does.
-     */
-    static long renewalPause(long ttl, long left, boolean urgent) {
-        long available = urgent ? Math.min(left, Math.min(ttl / 2, URGENT_LEFT)) : left;
-        long floor = Math.min(ttl / 5, MIN_LEFT);
-        return Threads.jitter(Math.min(Math.max(available, floor) / 15 * 2, MAX_RENEWAL_PAUSE));
+    /** Returns the pause after a failed renewal, before jitter. It is longer while much time is left until the lease's deadline. */
+    static long renewalPause(long ttl, long left) {
+        return Math.max(Math.min((left - ttl / 3) / 4, MAX_RENEWAL_PAUSE), Math.min(ttl / 20, URGENT_RENEWAL_PAUSE));
     }
 }

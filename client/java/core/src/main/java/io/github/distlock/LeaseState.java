@@ -259,7 +259,9 @@ final class LeaseState implements Renewer.Listener {
     private void retryAfterPause() {
         boolean holdLags = !implicit && !holds.stream().allMatch(HoldState::isVouched);
         long now = session.now();
-        nextRenewal = Math.min(nextRenewal, now + Backoff.renewalPause(ttl, report.expiry() - now, holdLags || !verifications.isEmpty()));
+        boolean isUrgent = holdLags || !verifications.isEmpty();
+        long pause = Backoff.renewalPause(ttl, isUrgent ? 0 : report.expiry() - now);
+        nextRenewal = Math.min(nextRenewal, now + Threads.jitter(pause));
     }
 
     private long regularRenewal() {

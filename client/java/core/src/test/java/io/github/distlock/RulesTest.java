@@ -71,6 +71,7 @@ class RulesTest {
             return switch (event) {
                 case "round" -> millis(Backoff.roundPause(time(args)));
                 case "repeat" -> millis(Backoff.repeatAfter(time(args)));
+                case "retry" -> millis(Backoff.renewalPause(ttl, time(args)));
                 case "dial" -> dialOrWait(dials.allow(time(args)));
                 case "rebalance" -> dialOrWait(rebalances.allow(time(args)));
                 case "interval" -> millis(Silence.tickInterval(ttl));
