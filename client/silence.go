@@ -79,11 +79,11 @@ func (s *silence) redirected(shortestTTL time.Duration) { s.patience = min(short
 // But once a server has gone silent, a load balancer may have led the handshake to it too.
 func (s *silence) redial(unanswered time.Duration, c circumstances) bool {
 	timeout := max(ticksPerTimeout*tickInterval(c.shortestTTL), s.patience)
-	wait := timeout / 2
+	var wait time.Duration
 	if !c.sawSilence {
-		wait = max(wait, c.shortestTTL/4)
-	} else if c.isConnected {
-		wait = 0
+		wait = max(timeout/2, c.shortestTTL/4)
+	} else if !c.isConnected {
+		wait = timeout / 4
 	}
 	if unanswered < wait {
 		return false

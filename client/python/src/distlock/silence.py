@@ -10,7 +10,7 @@ PATIENCE_FACTOR, MAX_PATIENCE = 3, 10.0  # a slow server may be silent for this 
 
 
 class Circumstances(NamedTuple):
-    """What the decisions depend on, besides the endpoint's own silence."""
+    """The state of the client and the connection that Silence needs."""
 
     shortest_ttl: float  # of any lease so far, or infinity
     saw_silence: bool  # a connected server has gone silent since the last success
@@ -18,7 +18,7 @@ class Circumstances(NamedTuple):
 
 
 class Step(enum.Enum):
-    """What to do after a tick without a response."""
+    """The action that is due after a tick without a response."""
 
     WAIT = "wait"
     PROBE = "probe"  # send a health check, unless one is pending
@@ -78,11 +78,10 @@ class Silence:
         """
         ttl, saw_silence, is_connected = circumstances
         timeout = max(TICKS * tick_interval(ttl), self._patience)
-        wait = timeout / 2
-        if not saw_silence and ttl < math.inf:
-            wait = max(wait, ttl / 4)
-        elif saw_silence and is_connected:
-            wait = 0
+        if saw_silence:
+            wait = 0 if is_connected else timeout / 4
+        else:
+            wait = max(timeout / 2, ttl / 4 if ttl < math.inf else 0)
         if unanswered < wait:
             return False
         self._patience = min(2 * timeout, MAX_PATIENCE)  # it may only be slow

@@ -78,9 +78,9 @@ final class Silence {
         long ttl = circumstances.shortestTtl;
         long timeout = Math.max(TICKS_PER_TIMEOUT * tickInterval(ttl), patience);
         long wait = timeout / 2;
-        if (circumstances.sawSilence && circumstances.isConnected) {
-            wait = 0;
-        } else if (!circumstances.sawSilence && ttl != LeaseClock.NEVER) {
+        if (circumstances.sawSilence) {
+            wait = circumstances.isConnected ? 0 : timeout / 4;
+        } else if (ttl != LeaseClock.NEVER) {
             wait = Math.max(wait, ttl / 4);
         }
         if (unanswered < wait) {
