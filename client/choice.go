@@ -2,6 +2,7 @@ package client
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -31,6 +32,7 @@ type choice[E interface {
 	current        E
 	failed         []E           // since the last success, the most recent one last
 	fastestRenewal time.Duration // 0 before the first
+	isFailing      atomic.Bool   // failed is not empty; the only field that may be read without a lock
 }
 
 func (c *choice[E]) hasFailed(e E) bool { return slices.Contains(c.failed, e) }
@@ -38,9 +40,13 @@ func (c *choice[E]) hasFailed(e E) bool { return slices.Contains(c.failed, e) }
 // markFailed moves an endpoint to the end of the round.
 func (c *choice[E]) markFailed(e E) {
 	c.failed = append(slices.DeleteFunc(c.failed, func(other E) bool { return other == e }), e)
+	c.isFailing.Store(true)
 }
 
-func (c *choice[E]) endRound() { c.failed = nil }
+func (c *choice[E]) endRound() {
+	c.failed = nil
+	c.isFailing.Store(false)
+}
 
 // chooseNext sets the current endpoint. Ties go in order, starting at the current one.
 func (c *choice[E]) chooseNext() {

@@ -41,7 +41,6 @@ type connections struct {
 	lastTLS     atomic.Pointer[tls.Config] // the last valid configuration read from tlsFiles
 	cluster     atomic.Pointer[cluster]    // the cluster that responded most recently; replaced under mu
 	inFlight    atomic.Int64               // calls that are awaiting a response
-	isFailing   atomic.Bool                // an endpoint has failed since the last success; changed under mu
 	shortestTTL atomic.Int64               // of any session so far, or 0; set by renewal
 	reached     atomic.Bool                // a connection has been established
 	warned      atomic.Bool                // "waiting for a server" was reported, and no server has responded since

@@ -54,7 +54,6 @@ func (c *connection) handleRedirect(op *pb.Operation, err error) error {
 // redirect switches to the leader if it is a standby, and reports that. Otherwise the follower has a detour
 // afterward. The caller must hold cs.mu.
 func (cs *connections) redirect(follower *connection, advertised string) (switched bool) {
-	cs.isFailing.Store(true)
 	cs.markFailed(follower.endpoint) // so that two members cannot redirect to each other forever
 	for _, e := range cs.standbys() {
 		if e.isAt(advertised) && !cs.hasFailed(e) {

@@ -39,7 +39,6 @@ func (cs *connections) handleFailure(failed *connection, err *Error) (isNew bool
 		}
 		failed.detour.Load().startSearch()
 	}
-	cs.isFailing.Store(true)
 	for _, other := range cs.failOver() {
 		cs.dialAhead(other)
 	}
@@ -61,7 +60,6 @@ func (cs *connections) noteSuccess() {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	cs.isFailing.Store(false)
 	cs.endRound()
 	cs.sawSilence, cs.rebalances, cs.current.dials = false, backoff{}, backoff{}
 }

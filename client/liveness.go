@@ -94,7 +94,6 @@ func (cs *connections) handleSilence(conn *connection, received uint64) bool {
 		cs.sawSilence = cs.sawSilence || conn.isConnected()
 		conn.markSilent(received)
 		conn.interrupt(&Error{Code: codes.Unavailable, Message: e.describeSilence(), rerouted: true})
-		cs.isFailing.Store(true)
 		cs.markFailed(e)
 		cs.chooseNext()
 	}

@@ -323,7 +323,10 @@ func TestRenewalSkipsRestartedMember(t *testing.T) {
 		h.members[0].stop()
 		before := lock.Deadline()
 		time.Sleep(3600 * time.Millisecond)
-		if gained := lock.Deadline().Sub(before); gained < time.Second/2 { // the end of its stream may bring the renewal forward
+		gained := lock.Deadline().Sub(before)
+		wasEarly := gained >= time.Second/2 && gained <= 1500*time.Millisecond // the end of the stream brought it forward
+		wasOnTime := gained >= 3*time.Second && gained <= 4*time.Second
+		if !wasEarly && !wasOnTime {
 			t.Errorf("the deadline moved by %v, want one renewal without a pause", gained)
 		}
 		if n := dials.of(leader); n > 2 { // the second is for a new standby
