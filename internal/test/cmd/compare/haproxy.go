@@ -10,15 +10,17 @@ import (
 	"strings"
 )
 
-// haproxy balances TCP connections round robin. It checks /readyz with its default timing, so it sends
-// new connections to a frozen member for about ten seconds, and never closes the old ones.
+// With its default checks, HAProxy sends new connections to a frozen member for about ten seconds. docs/cluster.md has the quick ones.
+const defaultChecks, quickChecks = "inter 2s fall 3 rise 2", "inter 250ms fall 2 rise 1"
+
+// haproxy balances TCP connections round robin, and checks /readyz. It never closes a connection to a frozen member.
 type haproxy struct {
 	*process
 	admin   string // the address of its command socket
 	members int
 }
 
-func startHAProxy(ctx context.Context, dir string, members []member, ports []testbedPorts) (*haproxy, error) {
+func startHAProxy(ctx context.Context, dir, checks string, members []member, ports []testbedPorts) (*haproxy, error) {
 	admin, err := freePorts(1)
 	if err != nil {
 		return nil, err
@@ -31,10 +33,11 @@ defaults
   mode tcp
   balance roundrobin
   option httpchk GET /readyz
+  default-server %s
   timeout connect 5s
   timeout client 1m
   timeout server 1m
-`, h.admin)
+`, h.admin, checks)
 	grpc, http := "listen grpc\n  bind "+loopback(ports[0].frontGRPC)+"\n", "listen http\n  bind "+loopback(ports[0].frontHTTP)+"\n"
 	for i, m := range members {
 		grpc += fmt.Sprintf("  server m%d %s check port %d\n", i, loopback(m.clientPort), ports[i].http)

@@ -26,8 +26,10 @@ var scenarios = []scenario{
 	{id: "late", title: "A renewal is late, and then the leader freezes", network: relayedClients, inject: onLeader(freezeLeader), lateRenewal: true},
 	{id: "rolling", title: "The members are restarted one at a time", inject: restartLeaderFirst},
 	{id: "forget", title: "A firewall forgets the client's connections", network: relayedClients, inject: forgetConnections},
-	{id: "haproxy-follower", title: "Behind HAProxy, a follower freezes", network: balanced, inject: freezeFollower},
-	{id: "haproxy-leader", title: "Behind HAProxy, the leader freezes", network: balanced, inject: onLeader(freezeLeader)},
+	{id: "quick-follower", title: "Behind HAProxy with quick checks, a follower freezes", network: balancedQuickChecks, inject: freezeFollower},
+	{id: "quick-leader", title: "Behind HAProxy with quick checks, the leader freezes", network: balancedQuickChecks, inject: onLeader(freezeLeader)},
+	{id: "haproxy-follower", title: "Behind HAProxy with default checks, a follower freezes", network: balanced, inject: freezeFollower},
+	{id: "haproxy-leader", title: "Behind HAProxy with default checks, the leader freezes", network: balanced, inject: onLeader(freezeLeader)},
 	{id: "crowd", title: "The leader is killed while one client holds many locks", inject: onLeader(killLeader), crowd: true},
 }
 

@@ -36,9 +36,10 @@ type survivalReport struct {
 }
 
 type survivalRow struct {
-	Title string         `json:"title"`
-	Crowd bool           `json:"crowd"`
-	Cells []survivalCell `json:"cells"` // one for each run, kind and TTL
+	Title  string         `json:"title"`
+	Crowd  bool           `json:"crowd"`
+	Chance bool           `json:"chance"` // the result depends on chance, so one run is no advice
+	Cells  []survivalCell `json:"cells"`  // one for each run, kind and TTL
 }
 
 // survivalCell is the fate of the holders with the same kind and TTL.
@@ -149,7 +150,7 @@ type ttlAdvice survivalReport
 func (a ttlAdvice) table() string {
 	table := "| Fault | A program | `distlock run` |\n|---|---|---|\n"
 	for _, r := range a.Rows {
-		if !r.Crowd {
+		if !r.Crowd && !r.Chance {
 			table += fmt.Sprintf("| %s | %s | %s |\n", r.Title, r.shortestSafeTTL(withoutRun(a.Kinds)...), r.shortestSafeTTL(runKind))
 		}
 	}

@@ -57,7 +57,7 @@ func measureSurvival(ctx context.Context, o *options) (survivalReport, error) {
 		if s.crowd {
 			title = english.Sprintf("%s (%d)", title, o.holders)
 		}
-		row := survivalRow{Title: title, Crowd: s.crowd}
+		row := survivalRow{Title: title, Crowd: s.crowd, Chance: s.network == balanced}
 		for _, t := range slices.Repeat(s.trials(o, programs), o.repeat) {
 			cells, err := t.runUntilValid(ctx)
 			if err != nil {

@@ -17,6 +17,7 @@ const (
 	relayedPeers           // each member has a relay for the other members
 	relayedClients         // each member has a relay for gRPC, and one for HTTP
 	balanced               // clients know only HAProxy
+	balancedQuickChecks
 )
 
 // testbedPorts are the ports of a member besides its gRPC port. The front ports are those that others dial.
@@ -87,7 +88,7 @@ func allocatePorts(n network) ([]testbedPorts, error) {
 		switch {
 		case n == relayedPeers:
 			p.frontPeer = free[2]
-		case n == balanced && i > 0:
+		case n >= balanced && i > 0:
 			p.frontGRPC, p.frontHTTP = list[0].frontGRPC, list[0].frontHTTP
 		case n != direct:
 			p.frontGRPC, p.frontHTTP = free[2], free[3]
@@ -101,7 +102,9 @@ func allocatePorts(n network) ([]testbedPorts, error) {
 func (t *testbed) startFront(ctx context.Context, n network, dir string) (err error) {
 	switch n {
 	case balanced:
-		t.balancer, err = startHAProxy(ctx, dir, t.members, t.server.ports)
+		t.balancer, err = startHAProxy(ctx, dir, defaultChecks, t.members, t.server.ports)
+	case balancedQuickChecks:
+		t.balancer, err = startHAProxy(ctx, dir, quickChecks, t.members, t.server.ports)
 	case relayedClients:
 		for i, p := range t.server.ports {
 			err = errors.Join(err, t.addRelay(p.frontGRPC, t.members[i].clientPort), t.addRelay(p.frontHTTP, p.http))
