@@ -79,11 +79,14 @@ func (s *silence) redirected(shortestTTL time.Duration) { s.patience = min(short
 // But once a server has gone silent, a load balancer may have led the handshake to it too.
 func (s *silence) redial(unanswered time.Duration, c circumstances) bool {
 	timeout := max(ticksPerTimeout*tickInterval(c.shortestTTL), s.patience)
-	var wait time.Duration
-	if !c.sawSilence {
-		wait = max(timeout/2, c.shortestTTL/4)
-	} else if !c.isConnected {
-		wait = timeout / 4
+	wait := timeout / 2
+	switch {
+	case !c.sawSilence:
+		wait = max(wait, c.shortestTTL/4)
+	case c.isConnected:
+		wait = 0
+	case timeout < maxPatience: // the first tries must fit into a short TTL
+		wait /= 2
 	}
 	if unanswered < wait {
 		return false

@@ -334,8 +334,8 @@ async def test_failed_renewals_speed_up_toward_the_deadline(world: World) -> Non
     await world.until(49)
     times = world.times(pb.KeepAliveRequest)
     for sent, following in zip(times, times[1:]):
-        left = max(min(50 - sent, 15), 3)
-        assert left / 15 - 0.002 < following - sent < left * 2 / 15 + 0.002
+        longest = max(min((30 - sent) / 4, 2), 0.5)
+        assert longest / 2 - 0.002 < following - sent < longest + 0.002
     assert times[0] == 20 and times[-1] > 48.5
 
 

@@ -56,13 +56,13 @@ class Fixture {
 
 test("a silent endpoint gets a call and a health check after pauses that double up to five seconds", async (t) => {
   const fixture = new Fixture(t);
-  await fixture.callFor(13_100);
-  assert.deepEqual(fixture.requests.map(({ sent }) => sent), [0, 500, 1000, 1000, 2000, 2000, 4000, 4000, 8000, 8000, 13_000, 13_000]);
+  await fixture.callFor(9600);
+  assert.deepEqual(fixture.requests.map(({ sent }) => sent), [0, 500, 1000, 1000, 1500, 1500, 2500, 2500, 4500, 4500, 9500, 9500]);
 });
 
 test("a silent endpoint is used again as soon as it answers an old health check", async (t) => {
   const fixture = new Fixture(t);
-  await fixture.callFor(1600);
+  await fixture.callFor(1100);
   assert.equal(await fixture.attempt(), "no response");
   fixture.requests[1].respond();
   void fixture.attempt();
@@ -71,7 +71,7 @@ test("a silent endpoint is used again as soon as it answers an old health check"
 
 test("an unanswered health check does not hold back calls if the server has responded on another connection", async (t) => {
   const fixture = new Fixture(t);
-  await fixture.callFor(1600);
+  await fixture.callFor(1100);
   t.mock.getter(fixture.servers.current.streamer, "lastHeard", () => clock.now());
   void fixture.attempt();
   assert.equal(fixture.requests.length, 5);

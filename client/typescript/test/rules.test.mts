@@ -17,11 +17,14 @@ const dialOrWait = (dials: boolean): string => (dials ? "dial" : "wait");
 function pauseEvents(): Events {
   const [dials, rebalances] = [new DialLimit(MAX_DIAL_PAUSE), new DialLimit(MAX_REBALANCE_PAUSE)];
   const longest = (pause: number): number => pause;
+  let leaseTtl = NaN;
   return {
     round: ([failing]) => roundPause(Number(failing)),
     dial: ([time]) => dialOrWait(dials.allow(Number(time), longest)),
     rebalance: ([time]) => dialOrWait(rebalances.allow(Number(time), longest)),
     repeat: ([ttl]) => repeatAfter(Number(ttl)),
+    ttl: ([ttl]) => void (leaseTtl = Number(ttl)),
+    retry: ([left]) => renewalPause(leaseTtl, Number(left)),
   };
 }
 
@@ -31,7 +34,6 @@ function silenceEvents(): Events {
   const silence = new Silence(patience);
   let isConnected = true;
   return {
-    retry: ([left]) => renewalPause(circumstances.shortestTtl, Number(left)),
     ttl: ([ttl]) => void (circumstances.shortestTtl = Number(ttl)),
     connected: () => void (isConnected = true),
     dialing: () => void (isConnected = false),

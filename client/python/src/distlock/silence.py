@@ -78,10 +78,13 @@ class Silence:
         """
         ttl, saw_silence, is_connected = circumstances
         timeout = max(TICKS * tick_interval(ttl), self._patience)
-        if saw_silence:
-            wait = 0 if is_connected else timeout / 4
-        else:
-            wait = max(timeout / 2, ttl / 4 if ttl < math.inf else 0)
+        wait = timeout / 2
+        if not saw_silence:
+            wait = max(wait, ttl / 4 if ttl < math.inf else 0)
+        elif is_connected:
+            wait = 0
+        elif timeout < MAX_PATIENCE:  # the first tries must fit into a short TTL
+            wait /= 2
         if unanswered < wait:
             return False
         self._patience = min(2 * timeout, MAX_PATIENCE)  # it may only be slow

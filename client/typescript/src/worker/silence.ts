@@ -53,7 +53,8 @@ export class Patience {
     const { sawSilence, shortestTtl } = this.circumstances;
     const timeout = this.timeout(true);
     let wait = timeout / 2;
-    if (sawSilence) wait = isConnected ? 0 : timeout / 4;
+    if (sawSilence && timeout < MAX_PATIENCE) wait /= 2; // the first tries must fit into a short TTL
+    if (sawSilence && isConnected) wait = 0;
     if (!sawSilence && shortestTtl < Infinity) wait = Math.max(wait, shortestTtl / 4); // thousands of clients may be reconnecting
     if (unanswered < wait) return false;
     this.#allowance = Math.min(2 * timeout, MAX_PATIENCE);

@@ -78,10 +78,12 @@ final class Silence {
         long ttl = circumstances.shortestTtl;
         long timeout = Math.max(TICKS_PER_TIMEOUT * tickInterval(ttl), patience);
         long wait = timeout / 2;
-        if (circumstances.sawSilence) {
-            wait = circumstances.isConnected ? 0 : timeout / 4;
-        } else if (ttl != LeaseClock.NEVER) {
-            wait = Math.max(wait, ttl / 4);
+        if (!circumstances.sawSilence) {
+            wait = Math.max(wait, ttl == LeaseClock.NEVER ? 0 : ttl / 4);
+        } else if (circumstances.isConnected) {
+            wait = 0;
+        } else if (timeout < MAX_PATIENCE) { // the first tries must fit into a short TTL
+            wait /= 2;
         }
         if (unanswered < wait) {
             return false;
