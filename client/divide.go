@@ -14,12 +14,13 @@ import (
 // calls work on a separate goroutine for each item of its share. When workers join, leave or die, the group moves as
 // few items as it can to keep the shares within one of each other.
 //
-// Each item is the lock GROUP/items/ITEM, so send l.Pass() with every write. The context of work is canceled
+// Each item is the lock GROUP/items/ITEM. Have your guard admit l.Pass() before you read the item's state, and send it with
+// every write. Otherwise a frozen predecessor can still change what you have read. The context of work is canceled
 // when the item should move, and when its lock is lost. After a request to move, the lock stays held until work returns,
 // so it can save its progress. context.Cause is then ErrRecalled.
 //
 // If work returns or panics before that, the worker keeps the item and calls work again: after one second, or after
-// up to 30 seconds if it keeps failing. See OnItemError.
+// up to 30 seconds if it keeps failing. After three failures in a row, operators see the item as failing. See also OnItemError.
 //
 // Divide outlasts outages, and joins again if it loses its lease. When ctx is done or the client is closed, it hands its items over,
 // and returns once every call of work has returned. The error is that of ctx, ErrClosed, that of the
@@ -27,7 +28,7 @@ import (
 func (c *Client) Divide(
 	ctx context.Context, group string, items Items, work func(ctx context.Context, item string, l *Lock) error, opts ...DivideOption,
 ) error {
-	o := divideOptions{ttl: DefaultTTL, settle: 3 * time.Second, refresh: 5 * time.Second}
+	o := divideOptions{ttl: DefaultTTL, refresh: 5 * time.Second}
 	o.onError = func(item string, err error) {
 		slog.Warn("distlock: an item failed", "group", group, "item", item, "error", err)
 	}
@@ -37,8 +38,8 @@ func (c *Client) Divide(
 	switch {
 	case !division.Group(group).IsValid():
 		return invalid("group", fmt.Sprintf(`the group needs a name without "/items/", got %q`, group))
-	case o.settle < 0:
-		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", o.settle))
+	case o.settle != nil && *o.settle < 0:
+		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", *o.settle))
 	case o.refresh <= 0:
 		return invalid("refresh", fmt.Sprintf("RefreshItems must be positive, got %v", o.refresh))
 	}
@@ -51,7 +52,7 @@ func (c *Client) Divide(
 }
 
 // Items returns the current items of a group, in any order. Divide calls it regularly. If a call
-// fails, the worker keeps the previous list. Workers may have different lists for a while.
+// fails, the worker keeps the previous list, whereas an empty list stops all of its items. Workers may have different lists for a while.
 type Items func(ctx context.Context) ([]string, error)
 
 // FixedItems returns Items for a list that does not change.
@@ -67,10 +68,11 @@ var ErrItemStuck = errors.New("the function has not returned since its context w
 type DivideOption interface{ divide(*divideOptions) }
 
 type divideOptions struct {
-	ttl             time.Duration
-	lease           []GrantOption
-	settle, refresh time.Duration
-	onError         func(item string, err error)
+	ttl     time.Duration
+	lease   []GrantOption
+	settle  *time.Duration // nil for the default
+	refresh time.Duration
+	onError func(item string, err error)
 }
 
 type divideOption func(*divideOptions)
@@ -90,10 +92,11 @@ func (f LeaseOption) divide(o *divideOptions) {
 	}
 }
 
-// Settle sets how long a new worker waits before it takes items from the others. The default is 3 seconds.
-// Workers that start within that time begin without moves, and a worker that replaces another inherits its items.
+// Settle sets how long a new worker waits before it takes items from the others, or any items in a new group.
+// A worker that replaces another within that time inherits its items, and one that crashes has stopped none.
+// By default, a worker waits for 3 seconds in a new group, and for one TTL before it takes items from the others.
 func Settle(d time.Duration) DivideOption {
-	return divideOption(func(o *divideOptions) { o.settle = d })
+	return divideOption(func(o *divideOptions) { o.settle = &d })
 }
 
 // RefreshItems sets how often Divide asks for the list of items. The default is 5 seconds.

@@ -3,14 +3,7 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
-	"time"
-)
-
-const (
-	firstRestartPause = time.Second
-	lastRestartPause  = 30 * time.Second
+	"sync/atomic"
 )
 
 // claim is an item that a worker holds or has requested.
@@ -22,6 +15,8 @@ type claim struct {
 	member context.Context // done when the worker leaves or loses its lease
 	ctx    context.Context // done when the worker no longer wants the item
 	stop   context.CancelCauseFunc
+
+	failure atomic.Pointer[string] // the error type to publish, or nil unless the function keeps failing
 }
 
 // newClaim records a claim. The caller must hold w.mu, and must call run.
@@ -116,34 +111,4 @@ func (cl *claim) hold(l *Lock) {
 			<-working.Done()
 		}
 	}
-}
-
-// workUntilStopped calls the function again whenever it returns early. A failing item keeps its worker,
-// because it would otherwise travel through the whole group.
-func (cl *claim) workUntilStopped(l *Lock) {
-	w := cl.w
-	for pause := firstRestartPause; cl.ctx.Err() == nil; pause = min(2*pause, lastRestartPause) {
-		began := w.client.clock.Now()
-		err := cl.call(l)
-		isCancellation := cl.ctx.Err() != nil && (errors.Is(err, cl.ctx.Err()) || errors.Is(err, context.Cause(cl.ctx)))
-		if err != nil && !isCancellation {
-			w.report(cl.item, err)
-		}
-		if err == nil || w.client.clock.Since(began) > lastRestartPause {
-			pause = firstRestartPause
-		}
-		w.pause(cl.ctx, pause)
-	}
-}
-
-// call calls the function once, and turns a panic into an error.
-func (cl *claim) call(l *Lock) (err error) {
-	ctx, cancel := context.WithCancel(cl.ctx) // stops goroutines that the function leaves behind
-	defer cancel()
-	defer func() {
-		if value := recover(); value != nil {
-			err = fmt.Errorf("panic: %v\n%s", value, debug.Stack())
-		}
-	}()
-	return cl.w.work(ctx, cl.item, l)
 }

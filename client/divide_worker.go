@@ -10,6 +10,7 @@ import (
 )
 
 const (
+	startPause     = 3 * time.Second        // before a new group takes its items, unless Settle is given
 	rejoinPause    = time.Second            // after a failure to join the group or to read it
 	stepPause      = 20 * time.Millisecond  // lets the events of one change arrive, and limits the CPU use
 	pausePerItem   = 10 * time.Microsecond  // a step takes time in proportion to the items
@@ -121,7 +122,12 @@ func giveBack(l *Lock) {
 // balance takes a step after each change, until ctx is done.
 func (w *worker) balance(ctx context.Context, lease *Lease, holding *sync.WaitGroup) {
 	clock := w.client.clock
-	planner := &division.Planner{Lease: lease.ID(), Joined: clock.Now(), Settle: w.settle, Patience: w.refresh + time.Second}
+	start, settle := startPause, max(w.ttl, startPause)
+	if w.settle != nil {
+		start, settle = *w.settle, *w.settle
+	}
+	joined := clock.Now()
+	planner := &division.Planner{Lease: lease.ID(), StartAt: joined.Add(start), SettledAt: joined.Add(settle), RescueAfter: w.refresh + time.Second}
 	for {
 		w.mu.Lock()
 		chosen, isWaiting := planner.Choose(w.view, w.list, w.stopUnwanted(lease), clock.Now())

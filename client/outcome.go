@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/distlock/distlock/fence"
@@ -50,4 +52,30 @@ func workOutcome(o *pb.Outcome) *Outcome {
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (o Outcome) MarshalJSON() ([]byte, error) {
 	return object(field{"succeeded", o.Succeeded}, field{"detail", o.Detail})
+}
+
+var errPanic = errors.New("panic")
+
+// errorType describes an error without its message, which may contain secrets. It skips the
+// wrappers of the standard library, and returns "error" if nothing more specific is left.
+func errorType(err error) string {
+	if err == nil {
+		return "error"
+	}
+	if err == errPanic || err == context.Canceled || err == context.DeadlineExceeded {
+		return err.Error()
+	}
+	name := strings.TrimPrefix(fmt.Sprintf("%T", err), "*")
+	if !strings.HasPrefix(name, "fmt.") && !strings.HasPrefix(name, "errors.") {
+		return name
+	}
+	switch wrapper := err.(type) {
+	case interface{ Unwrap() error }:
+		return errorType(wrapper.Unwrap())
+	case interface{ Unwrap() []error }:
+		if all := wrapper.Unwrap(); len(all) > 0 {
+			return errorType(all[0])
+		}
+	}
+	return "error"
 }

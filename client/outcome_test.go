@@ -1,7 +1,11 @@
 package client
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"testing"
 
@@ -33,6 +37,22 @@ func TestOutcomesMatchTable(t *testing.T) {
 		}
 		if mayRetry(classify(err).err) && row.Outcome == "final" && !isClusterChange(toError(err)) {
 			t.Errorf("the client retries after %s, which is final", row.Reason)
+		}
+	}
+}
+
+func TestErrorTypeHasNoMessage(t *testing.T) {
+	pathError := &fs.PathError{Path: "secret", Err: fs.ErrNotExist}
+	for err, want := range map[error]string{
+		errors.New("secret"):                               "error",
+		fmt.Errorf("secret: %w", error(nil)):               "error",
+		fmt.Errorf("secret: %w", pathError):                "fs.PathError",
+		errors.Join(pathError, errors.New("secret")):       "fs.PathError",
+		fmt.Errorf("secret: %w", context.DeadlineExceeded): "context deadline exceeded",
+		fmt.Errorf("%w: secret", errPanic):                 "panic",
+	} {
+		if got := errorType(err); got != want {
+			t.Errorf("errorType(%v) = %q, want %q", err, got, want)
 		}
 	}
 }

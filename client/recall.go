@@ -185,20 +185,20 @@ func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) erro
 	if len(owners) == 0 {
 		return nil
 	}
-	a.req.Metadata = withReplaced(a.req.GetMetadata(), strings.Join(owners[:min(len(owners), maxReplaced)], ", "))
+	a.req.Metadata = withEntryIfRoom(a.req.GetMetadata(), replacedKey, strings.Join(owners[:min(len(owners), maxReplaced)], ", "))
 	return nil
 }
 
-// withReplaced adds the replacedKey entry to metadata, unless it exists or would not fit.
-func withReplaced(metadata map[string]string, list string) map[string]string {
-	size := len(replacedKey) + len(list)
+// withEntryIfRoom adds one of the client's own entries to metadata, unless it is empty, exists or would not fit.
+func withEntryIfRoom(metadata map[string]string, key, value string) map[string]string {
+	size := len(key) + len(value)
 	for k, v := range metadata {
 		size += len(k) + len(v)
 	}
-	if _, set := metadata[replacedKey]; set || list == "" || size > maxMetadata {
+	if _, set := metadata[key]; set || value == "" || size > maxMetadata {
 		return metadata
 	}
-	return withEntry(metadata, replacedKey, list)
+	return withEntry(metadata, key, value)
 }
 
 // maxMetadata is the server's metadata size limit, in bytes.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 
+	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/internal/enclosing"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 
@@ -41,7 +42,11 @@ func (l *Lock) SetValue(ctx context.Context, value string) error {
 func (l *Lock) SetMetadata(ctx context.Context, metadata map[string]string) error {
 	metadata = maps.Clone(metadata)
 	return l.updateMetadata(ctx, func(old map[string]string) map[string]string {
-		return enclosing.Annotate(withReplaced(metadata, old[replacedKey]), old[enclosing.Key])
+		updated := metadata
+		for _, key := range []string{replacedKey, enclosing.Key, division.FailingKey} {
+			updated = withEntryIfRoom(updated, key, old[key])
+		}
+		return updated
 	})
 }
 

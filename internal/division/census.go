@@ -14,6 +14,9 @@ type Census struct {
 	Held        int               // item locks with a holder, which need not be a member
 }
 
+// Failure identifies the failing items that have the same cause: the owner of their lease, and the value of FailingKey.
+type Failure struct{ Worker, Error string }
+
 // Unowned returns the number of items that nobody holds. If the lists differ, there may be more.
 func (c *Census) Unowned() int { return max(c.Listed-c.Held, 0) }
 

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 )
 
 // randomGroup returns items of which some have one of the members as their owner.
@@ -71,18 +70,6 @@ func TestPlanIsMinimalEvenAndStable(t *testing.T) {
 	}
 }
 
-// TestProtocol pins what the Python client must compute too; its tests have the same values.
-func TestProtocol(t *testing.T) {
-	list := NewList([]string{"é", "b", "a", "c", "b", "d", "e"})
-	if got, want := Group("g").MemberLock(7, list), "g/workers/7/6-a23d577b"; got != want {
-		t.Errorf("membership lock = %q, want %q", got, want)
-	}
-	got := Plan(list, map[string]uint64{"a": 2, "b": 2, "c": 2, "d": 2, "x": 2}, []uint64{1, 2, 3})
-	if want := map[string]uint64{"e": 1, "é": 1, "a": 3, "b": 3}; !maps.Equal(got, want) {
-		t.Errorf("plan = %v, want %v", got, want)
-	}
-}
-
 func TestViewIgnoresOtherLocks(t *testing.T) {
 	v := NewView("g")
 	for _, lock := range []string{"g/workers/1", "g/workers/2/0-00000000", "g/sub/workers/1/0-00000000", "g/workers/1/0-0", "g/other"} {
@@ -104,32 +91,5 @@ func TestViewToleratesRepeatedEvents(t *testing.T) {
 	}
 	if got := v.lines["a"]; !slices.Equal(got, []uint64{2, 3}) || !v.IsWanted("a", 2) || v.IsWanted("a", 3) || v.IsWanted("a", 1) {
 		t.Errorf("line = %v, want lease 2 and then lease 3", got)
-	}
-}
-
-func TestOneMemberRescuesEachNeglectedItem(t *testing.T) {
-	var items []string
-	for i := range 40 {
-		items = append(items, fmt.Sprint(i))
-	}
-	list, v, start := NewList(items), NewView("g"), time.Unix(0, 0)
-	v.Granted(Group("g").MemberLock(4, NewList(nil)), 4)
-	planners := []*Planner{{Lease: 1}, {Lease: 2}, {Lease: 3}}
-	for _, p := range planners {
-		p.Joined, p.Patience = start, time.Second
-		v.Granted(Group("g").MemberLock(p.Lease, list), p.Lease)
-	}
-	for _, step := range []struct {
-		after time.Duration
-		want  int
-	}{{0, 30}, {time.Second - 1, 30}, {time.Second, 40}} {
-		var chosen []string
-		for _, p := range planners {
-			own, _ := p.Choose(v, list, nil, start.Add(step.after))
-			chosen = append(chosen, own...)
-		}
-		if distinct := len(NewList(chosen).Items); distinct != step.want || len(chosen) != distinct {
-			t.Errorf("after %v: %d requests for %d items, want %d of each", step.after, len(chosen), distinct, step.want)
-		}
 	}
 }

@@ -3,8 +3,8 @@
 //	events of a group's locks -> View -> Plan -> the items that a worker should request
 //	holders of a group's locks -> Census -> what operators see
 //
-// The Python client follows the same rules; "Dividing work" in proto/DESIGN.md states them. Nothing
-// here keeps two workers apart. A wrong view causes a needless move, and the locks do the rest.
+// The Python client follows the same rules; "Dividing work" in proto/DESIGN.md states them, and both run testdata/examples.txt.
+// Nothing here keeps two workers apart. A wrong view causes a needless move, and the locks do the rest.
 package division
 
 import (
@@ -20,6 +20,9 @@ import (
 type Group string
 
 const itemsInfix, workersInfix = "/items/", "/workers/"
+
+// FailingKey is the metadata entry of an item's hold while its function keeps failing. It has the error's type.
+const FailingKey = "distlock.failing"
 
 // IsValid reports whether the group's name is neither empty nor ambiguous.
 func (g Group) IsValid() bool { return g != "" && !strings.Contains(g.Prefix(), itemsInfix) }

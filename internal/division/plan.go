@@ -1,6 +1,9 @@
 package division
 
-import "slices"
+import (
+	"crypto/sha256"
+	"slices"
+)
 
 // Plan returns the fewest moves that give every item to a member, and make the members' loads differ by
 // at most one. The result maps items to their new owners.
@@ -17,6 +20,7 @@ func Plan(list List, owners map[string]uint64, members []uint64) map[string]uint
 			pool = append(pool, item)
 		}
 	}
+	pool = scattered(pool)
 	loads := make(map[uint64][]string, len(members))
 	for item, owner := range owners {
 		loads[owner] = append(loads[owner], item)
@@ -24,8 +28,7 @@ func Plan(list List, owners map[string]uint64, members []uint64) map[string]uint
 	quotas := quotasOf(len(pool)+len(owners), loads, members)
 	for _, m := range members {
 		if surplus := len(loads[m]) - quotas[m]; surplus > 0 {
-			slices.Sort(loads[m])
-			pool = append(pool, loads[m][:surplus]...)
+			pool = append(pool, scattered(loads[m])[:surplus]...)
 		}
 	}
 	moves := make(map[string]uint64, len(pool))
@@ -35,6 +38,20 @@ func Plan(list List, owners map[string]uint64, members []uint64) map[string]uint
 		}
 	}
 	return moves
+}
+
+// scattered sorts items by their SHA-256, so that similar names, which often have similar loads, go to different members.
+func scattered(items []string) []string {
+	keyed := make([]string, len(items))
+	for i, item := range items {
+		sum := sha256.Sum256([]byte(item))
+		keyed[i] = string(sum[:]) + item
+	}
+	slices.Sort(keyed)
+	for i := range keyed {
+		keyed[i] = keyed[i][sha256.Size:]
+	}
+	return keyed
 }
 
 // quotasOf returns how many items each member should have. The remainder stays with members that

@@ -11,7 +11,6 @@ import pytest
 
 import distlock
 from distlock import worker
-from distlock.division import ItemList, Planner, View, member_lock, plan
 
 
 def until(condition):
@@ -106,24 +105,6 @@ def group(distlock_server, monkeypatch):
 both = pytest.mark.parametrize("kind", ["threads", "asyncio"])
 
 
-def test_protocol():
-    """The Go client's tests have the same values."""
-    listed = ItemList(["é", "b", "a", "c", "b", "d", "e"])
-    assert member_lock("g", 7, listed) == "g/workers/7/6-a23d577b"
-    assert plan(listed, {"a": 2, "b": 2, "c": 2, "d": 2, "x": 2}, [1, 2, 3]) == {"e": 1, "é": 1, "a": 3, "b": 3}
-
-
-def test_new_member_settles_and_neglected_items_get_one_rescuer():
-    listed, view = ItemList(str(i) for i in range(40)), View("g")
-    view.granted(member_lock("g", 4, ItemList([])), 4)
-    for lease in 1, 2, 3:
-        view.granted(member_lock("g", lease, listed), lease)
-    planners = [Planner(lease, settled_at=1, patience=2) for lease in (1, 2, 3)]
-    for now, want in (0, 0), (1, 30), (2, 40):
-        chosen = [item for planner in planners for item in planner.choose(view, listed, [], now)[0]]
-        assert len(chosen) == len(set(chosen)) == want
-
-
 def test_threads_and_asyncio_share_a_group(group):
     _, leave_first = group.join("threads")
     until(lambda: group.loads() == [12])
@@ -175,6 +156,46 @@ def test_bad_items_do_not_stop_the_others(group, kind):
     until(lambda: len(tokens) >= 3 and group.loads() and len({item for item, _ in group.errors}) == 2)
     assert {(item, type(error)) for item, error in group.errors} == {("fails", KeyError), ("bad\0name", distlock.InvalidError)}
     assert len(set(tokens)) == 1
+
+
+@both
+def test_failing_item_is_marked_once_and_until_it_recovers(group, kind, monkeypatch):
+    def fail(item, lock):
+        if not is_repaired.is_set():
+            raise ConnectionRefusedError("secret")
+
+    def holder():
+        return group.operator.get(f"{group.name}/items/a").holders[0]
+
+    monkeypatch.setattr(worker, "LAST_RESTART_PAUSE", 0.01)
+    is_repaired, group.items = threading.Event(), ["a"]
+    group.join(kind, before=fail)
+    until(lambda: group.errors and holder().metadata)
+    marked, failures = holder(), len(group.errors)
+    until(lambda: len(group.errors) > failures + 5)
+    assert marked.metadata == {"distlock.failing": "ConnectionRefusedError"} and holder().metadata_revision == marked.metadata_revision
+    monkeypatch.setattr(worker, "MAX_RECOVERY", 0.01)
+    failures = len(group.errors)
+    until(lambda: len(group.errors) > failures + 1)
+    is_repaired.set()
+    until(lambda: not holder().metadata)
+
+
+def test_set_metadata_keeps_the_mark_of_a_failing_item(group):
+    with group.operator.lock(group.name, metadata={"distlock.failing": "OSError", "old": "1"}) as lock:
+        lock.set_metadata({"new": "2"})
+        assert group.operator.get(group.name).holders[0].metadata == {"distlock.failing": "OSError", "new": "2"}
+
+
+@both
+def test_new_worker_waits_for_one_ttl_by_default(group, kind, monkeypatch):
+    planners = []
+    monkeypatch.setattr(worker, "monotonic", lambda: 0)
+    monkeypatch.setattr(worker, "Planner", lambda *arguments, new=worker.Planner: planners.append(arguments[1:3]) or new(*arguments))
+    for count, (settle, want) in enumerate([(None, (3, 20)), (7, (7, 7))], 1):
+        group.join(kind, ttl=20, settle=settle)
+        until(lambda count=count: len(planners) == count)
+        assert planners[-1] == want
 
 
 @both

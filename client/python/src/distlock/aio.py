@@ -254,7 +254,7 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
         *,
         ttl: float = 30,
         owner: str = "",
-        settle: float = 3,
+        settle: Optional[float] = None,
         refresh: float = 5,
         on_error: Optional[OnError] = None,
     ) -> None:

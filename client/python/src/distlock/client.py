@@ -292,7 +292,7 @@ class Client(BaseClient[LockRequest]):
         *,
         ttl: float = 30,
         owner: str = "",
-        settle: float = 3,
+        settle: Optional[float] = None,
         refresh: float = 5,
         on_error: Optional[OnError] = None,
         stop: Optional[threading.Event] = None,
@@ -302,10 +302,16 @@ class Client(BaseClient[LockRequest]):
         It calls work(item, lock, stop) in a thread for each item of its share. That stop is set when
         the item should move, and when its lock is lost. After a request to move, the lock stays held
         until work returns. If work returns or raises earlier, the worker keeps the item and calls it
-        again: after one second, or after up to 30 seconds if it keeps failing.
+        again: after one second, or after up to 30 seconds if it keeps failing. After three failures in
+        a row, operators see the item as failing.
 
-        items       a list of strings, or a function that returns the current list
-        settle      the seconds that a new worker waits before it takes items from the others
+        Have your guard admit the lock before you read the item's state, and with every write. Otherwise
+        a frozen predecessor can still change what you have read.
+
+        items       a list of strings, or a function that returns the current list; an empty list stops
+                    all of the worker's items, whereas an exception keeps the previous list
+        settle      the seconds that a new worker waits before it takes items from the others, or any items in a
+                    new group; by default, that is ttl and 3 seconds respectively
         refresh     the seconds between calls of items
         on_error    called with the item and the exception when work fails or does not stop, or the
                     server refuses the item; the item is "" if items fails; the default logs it

@@ -26,7 +26,9 @@ STOP_POLL = 0.1  # seconds
 _starter = Runner("distlock-divide")  # starting a thread waits for it, which would delay the renewals
 
 
-def checked_settings(group: str, ttl: float, owner: str, settle: float, refresh: float, on_error: Optional[OnError], new_hold: Any, start: Start) -> Settings:
+def checked_settings(
+    group: str, ttl: float, owner: str, settle: Optional[float], refresh: float, on_error: Optional[OnError], new_hold: Any, start: Start
+) -> Settings:
     """Validates the arguments of divide."""
 
     def log(item: str, error: BaseException) -> None:
@@ -35,7 +37,8 @@ def checked_settings(group: str, ttl: float, owner: str, settle: float, refresh:
     if not validate.string("group", group) or "/items/" in group + "/":
         raise validate.invalid("group", f'must be a name without "/items/"; got {group!r}')
     ttl, refresh = validate.seconds("ttl", ttl, positive=True), validate.seconds("refresh", refresh, positive=True)
-    return Settings(group, ttl, validate.string("owner", owner), validate.seconds("settle", settle), refresh, awaiting(on_error) or log, new_hold, start)
+    settle = None if settle is None else validate.seconds("settle", settle)
+    return Settings(group, ttl, validate.string("owner", owner), settle, refresh, awaiting(on_error) or log, new_hold, start)
 
 
 def in_threads(work: Callable[[str, Any, threading.Event], object]) -> Start:

@@ -1,13 +1,14 @@
 """The rules by which a group of workers divides items, without any I/O.
 
-The Go client follows the same rules; "Dividing work" in proto/DESIGN.md states them. A wrong view
-causes a needless move, but never two holders, because every item is an ordinary lock.
+The Go client follows the same rules; "Dividing work" in proto/DESIGN.md states them, and both run internal/division/testdata/examples.txt.
+A wrong view causes a needless move, but never two holders, because every item is an ordinary lock.
 """
 
+import collections
 import hashlib
 import re
 import zlib
-from typing import Dict, Iterable, List, Tuple
+from typing import Counter, Dict, Iterable, List, Set, Tuple
 
 from . import validate
 
@@ -89,9 +90,14 @@ def member_lock(group: str, lease: int, listed: ItemList) -> str:
     return f"{group}/workers/{lease}/{len(listed.items)}-{listed.digest}"
 
 
+def _scattered(items: Iterable[str]) -> List[str]:
+    """Sorts items by their SHA-256, so that similar names, which often have similar loads, go to different members."""
+    return sorted(items, key=lambda item: hashlib.sha256(item.encode()).digest())
+
+
 def plan(listed: ItemList, owners: Dict[str, int], members: List[int]) -> Dict[str, int]:
     """Returns the fewest moves that give every item to a member, in even shares. members is sorted."""
-    pool = [item for item in listed.items if item not in owners]
+    pool = _scattered(item for item in listed.items if item not in owners)
     loads: Dict[int, List[str]] = {member: [] for member in members}
     for item, owner in owners.items():
         loads[owner].append(item)
@@ -101,7 +107,7 @@ def plan(listed: ItemList, owners: Dict[str, int], members: List[int]) -> Dict[s
     for member in members:
         surplus = len(loads[member]) - quotas[member]
         if surplus > 0:
-            pool += sorted(loads[member])[:surplus]
+            pool += _scattered(loads[member])[:surplus]
     receivers = [member for member in members for _ in range(quotas[member] - len(loads[member]))]
     return dict(zip(pool, receivers))
 
@@ -109,16 +115,19 @@ def plan(listed: ItemList, owners: Dict[str, int], members: List[int]) -> Dict[s
 class Planner:
     """Chooses the items that one member requests.
 
-    settled_at  until then, the member takes no items from others, and none at all in a new group
-    patience    how long an item may wait for a member with a different list, which may not include it
+    start_at      when it may take the first items of a new group
+    settled_at    when it may take items from other members
+    rescue_after  how long an item may wait for its planned owner, which may be dead, or may not list it
     """
 
-    def __init__(self, lease: int, settled_at: float, patience: float) -> None:
+    def __init__(self, lease: int, start_at: float, settled_at: float, rescue_after: float) -> None:
         self._lease = lease
+        self._start_at = start_at
         self._settled_at = settled_at
-        self._patience = patience
+        self._rescue_after = rescue_after
         self._group_runs = False  # another member has had an item
-        self._neglected: Dict[str, float] = {}  # items that wait for such a member, and since when
+        self._loads: Counter[int] = collections.Counter()  # of each member, at the previous step
+        self._waiting: Dict[str, float] = {}  # the items without an owner, and since when
 
     def choose(self, view: View, listed: ItemList, requested: Iterable[str], now: float) -> Tuple[List[str], bool]:
         """Returns the items to request now, and whether more may become due without any event."""
@@ -127,20 +136,35 @@ class Planner:
             return [], False
         digests[me] = listed.digest
         self._group_runs = self._group_runs or any(owner != me for owner in owners.values())
+        if not self._group_runs and now < self._start_at:
+            return [], True
         owners.update((item, me) for item in requested if not view.in_line(item, me))  # the view is behind
         members = sorted(digests)
         peers = [member for member in members if digests[member] == listed.digest]
+        moves = plan(listed, owners, members)
+        rescues = self._rescues(moves, owners, peers, now)
         is_settled = now >= self._settled_at
         chosen: List[str] = []
-        neglected: Dict[str, float] = {}
-        for item, to in plan(listed, owners, members).items():
-            is_orphan = item not in owners
-            if is_orphan and digests[to] != listed.digest:
-                neglected[item] = self._neglected.get(item, now)
-                if now - neglected[item] >= self._patience:  # one rescuer per item, or a slow server would get a request from every member
-                    to = peers[zlib.crc32(item.encode()) % len(peers)]
-            may_take = is_settled or (is_orphan and self._group_runs)
-            if to == me and may_take and item in listed.members and not view.in_line(item, me):
+        for item, to in moves.items():
+            is_mine = to == me or item in rescues
+            may_take = is_settled or item not in owners
+            if is_mine and may_take and item in listed.members and not view.in_line(item, me):
                 chosen.append(item)
-        self._neglected = neglected
-        return chosen, not is_settled or bool(neglected)
+        return chosen, not is_settled or bool(self._waiting)
+
+    def _rescues(self, moves: Dict[str, int], owners: Dict[str, int], peers: List[int], now: float) -> Set[str]:
+        """Returns the items that have waited too long for their planned owners, and that this member should take instead.
+
+        peers are the members with its list. They take turns, because a slow server must not get a request from each, and any may be dead.
+        """
+        loads = collections.Counter(owners.values())
+        rescuers = [peer for peer in peers if loads[peer]] or peers
+        catching_up = {peer for peer in peers if loads[peer] > self._loads[peer]}
+        waiting = {item: now if to in catching_up else self._waiting.get(item, now) for item, to in moves.items() if item not in owners}
+        self._loads, self._waiting = loads, waiting
+        rescues: Set[str] = set()
+        for item, since in waiting.items():
+            turn = int((now - since) / self._rescue_after)
+            if turn > 0 and rescuers[(zlib.crc32(item.encode()) + turn - 1) % len(rescuers)] == self._lease:
+                rescues.add(item)
+        return rescues

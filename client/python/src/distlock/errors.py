@@ -322,3 +322,9 @@ def unavailable(reasons: Mapping[Any, DistlockError], permanent: bool, unsent: b
 def is_unsent(error: BaseException) -> bool:
     """Reports whether the failed request certainly reached no server."""
     return isinstance(error, UnavailableError) and error._unsent
+
+
+def error_type(error: BaseException) -> str:
+    """Describes an error without its message, which may contain secrets."""
+    kind = type(error)
+    return kind.__name__ if kind.__module__ in ("builtins", "__main__") else f"{kind.__module__}.{kind.__name__}"

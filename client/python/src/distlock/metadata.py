@@ -10,6 +10,7 @@ from .proto import v1_pb2 as pb
 
 VALUE = "value"  # metadata key for a lock's value
 REPLACED = "replaced"  # metadata key for the owners displaced by Replace, most recent first
+FAILING = "distlock.failing"  # metadata key for the error type of a divided item whose function keeps failing
 MAX_METADATA = 4096  # bytes that a server accepts
 
 
@@ -18,11 +19,21 @@ async def set_value(core: Core, hold: HoldState, value: str) -> None:
     await _update(core, hold, lambda: {**hold.metadata, VALUE: value})
 
 
+async def set_entry(core: Core, hold: HoldState, key: str, value: str) -> None:
+    """Replaces one entry in a hold's metadata, or removes it if value is empty."""
+    await _update(core, hold, lambda: {k: v for k, v in {**hold.metadata, key: value}.items() if v or k != key})
+
+
 async def set_metadata(core: Core, hold: HoldState, metadata: Dict[str, str]) -> None:
     """Replaces a hold's metadata. Concurrent calls take effect in the order in which they started."""
     metadata = dict(metadata)
-    add_replaced(metadata, hold.metadata.get(REPLACED, ""))
-    await _update(core, hold, lambda: metadata)
+
+    def build() -> Dict[str, str]:
+        for key in REPLACED, FAILING:
+            _add_if_room(metadata, key, hold.metadata.get(key, ""))
+        return metadata
+
+    await _update(core, hold, build)
 
 
 async def _update(core: Core, hold: HoldState, build_metadata: Callable[[], Dict[str, str]]) -> None:
@@ -55,6 +66,10 @@ async def _send(core: Core, hold: HoldState, metadata: Dict[str, str]) -> None:
 
 def add_replaced(metadata: MutableMapping[str, str], owners: str) -> None:
     """Adds the replaced owners to metadata, unless it already lists some or would become too large."""
-    size = sum(len(text.encode()) for entry in ((REPLACED, owners), *metadata.items()) for text in entry)
-    if owners and REPLACED not in metadata and size <= MAX_METADATA:
-        metadata[REPLACED] = owners
+    _add_if_room(metadata, REPLACED, owners)
+
+
+def _add_if_room(metadata: MutableMapping[str, str], key: str, value: str) -> None:
+    size = sum(len(text.encode()) for entry in ((key, value), *metadata.items()) for text in entry)
+    if value and key not in metadata and size <= MAX_METADATA:
+        metadata[key] = value

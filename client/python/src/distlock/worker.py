@@ -15,21 +15,25 @@ from .callbacks import notify
 from .clock import monotonic
 from .core import PAGE, Core
 from .division import ItemList, Planner, View, item_lock, member_lock
-from .errors import DeniedError, DistlockError, ExhaustedError, InvalidError, NotAcquiredError, UnauthenticatedError
+from .errors import DeniedError, DistlockError, ExhaustedError, InvalidError, NotAcquiredError, UnauthenticatedError, error_type
 from .holds import Hold, Wanted, state_of
 from .leases import HoldState, LeaseState
+from .metadata import FAILING, set_entry
 from .proto import v1_pb2 as pb
 from .release import begin_work, give_back, revoke
 from .thread import spawn
 from .watch import watch
 
 # Times are in seconds.
+START_PAUSE = 3.0  # before a new group takes its items, unless settle is given
 REJOIN_PAUSE = 1.0  # after a failure to join the group or to read it
 STEP_PAUSE = 0.02  # lets the events of one change arrive, and limits the CPU use
 PAUSE_PER_ITEM = 0.00001  # a step takes time in proportion to the items
 RECHECK_PAUSE = 0.25  # between steps while the planner waits for time to pass
 RELIST_INTERVAL = 120.0  # a partitioned member of an old release keeps serving watches, but has no events
 FIRST_RESTART_PAUSE, LAST_RESTART_PAUSE = 1.0, 30.0
+FAILING_AFTER = 3  # failures in a row
+MIN_RECOVERY, MAX_RECOVERY = 30.0, 300.0  # a call that lasts twice as long as the previous failed one, within these limits, ends a series of failures
 MAX_TRIES = 16  # requests for free items that await a response
 
 REFUSALS = (DeniedError, InvalidError, UnauthenticatedError)  # they last until the program or the policy changes
@@ -43,7 +47,7 @@ class Settings(NamedTuple):
     group: str
     ttl: float
     owner: str
-    settle: float
+    settle: Optional[float]
     refresh: float
     on_error: Callable[[str, BaseException], object]
     new_hold: Callable[[Core, HoldState, pb.Hold], Hold]
@@ -201,7 +205,10 @@ class Worker:
 
     async def _balance(self, lease: LeaseState) -> None:
         """Takes a step after each change."""
-        planner = Planner(lease.id, monotonic() + self.settings.settle, self.settings.refresh + 1)
+        start, settle = START_PAUSE, max(self.settings.ttl, START_PAUSE)
+        if self.settings.settle is not None:
+            start = settle = self.settings.settle
+        planner = Planner(lease.id, monotonic() + start, monotonic() + settle, self.settings.refresh + 1)
         while True:
             self._changed.clear()
             for item, claim in self._claims.items():
@@ -235,6 +242,8 @@ class Claim:
         self._worker = worker
         self._lease = lease
         self._item = item
+        self._publisher: Optional["asyncio.Task[None]"] = None  # records the error type while the function keeps failing, or removes it
+        self._is_failing = False
         self._stopped: "asyncio.Future[None]" = asyncio.get_running_loop().create_future()
         self.task = spawn(worker.tasks, self._run(is_free))
         self._interrupt: Callable[[], object] = self.task.cancel  # stops what the claim is doing
@@ -292,6 +301,8 @@ class Claim:
             self.stop()
         working = spawn(self._worker.tasks, self._work_until_stopped(lock))
         await self._stopped
+        if self._publisher:
+            self._publisher.cancel()
         await asyncio.wait({working}, timeout=self._worker.settings.ttl)
         if not working.done():
             self._worker.report(self._item, DistlockError("the function has not returned since it was told to stop", "ITEM_STUCK"))
@@ -300,18 +311,46 @@ class Claim:
 
     async def _work_until_stopped(self, lock: Hold) -> None:
         """Calls the function again whenever it returns early. A failing item keeps its worker."""
-        pause = FIRST_RESTART_PAUSE
+        pause, failures, recovery = FIRST_RESTART_PAUSE, 0, MIN_RECOVERY
         while not self.is_stopped:
+            recovered = asyncio.get_running_loop().call_later(recovery, self._publish_failure, lock, "")
             began, error = monotonic(), await self._call(lock)
+            took = monotonic() - began
+            recovered.cancel()
             is_cancellation = self.is_stopped and (isinstance(error, asyncio.CancelledError) or error is state_of(lock).ended)
-            if error is not None and not is_cancellation:
-                self._worker.report(self._item, error)
-            if error is None or monotonic() - began > LAST_RESTART_PAUSE:
+            if error is None or took > LAST_RESTART_PAUSE:
                 pause = FIRST_RESTART_PAUSE
-            await asyncio.wait({self._stopped}, timeout=pause)
+            if error is None or is_cancellation:
+                failures = 0
+                self._publish_failure(lock, "")
+            else:
+                self._worker.report(self._item, error)
+                failures = 1 if took >= recovery else failures + 1
+                recovery = min(max(2 * took, MIN_RECOVERY), MAX_RECOVERY)
+                if failures == FAILING_AFTER:
+                    self._publish_failure(lock, error_type(error))
+            await asyncio.wait({self._stopped}, timeout=jitter(pause) if failures else pause)
             if state_of(lock).ended:  # the function has released it
                 self.stop()
             pause = min(2 * pause, LAST_RESTART_PAUSE)
+
+    def _publish_failure(self, lock: Hold, failure: str) -> None:
+        """Records an error type in the hold's metadata, or removes it. It does so in a task, so that an outage delays no call."""
+
+        async def publish() -> None:
+            while True:
+                try:
+                    return await set_entry(self._worker.core, state_of(lock), FAILING, failure)
+                except REFUSALS:
+                    return
+                except DistlockError:
+                    await asyncio.sleep(jitter(self._worker.settings.refresh))
+
+        if self.is_stopped or self._is_failing == bool(failure):
+            return
+        if self._publisher:
+            self._publisher.cancel()
+        self._is_failing, self._publisher = bool(failure), spawn(self._worker.tasks, publish())
 
     async def _call(self, lock: Hold) -> Optional[BaseException]:
         background = asyncio.get_running_loop()

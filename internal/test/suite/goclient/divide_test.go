@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -145,10 +147,11 @@ func TestDivideMovesTheMinimum(t *testing.T) {
 		workers = append(workers, s.join(3)...)
 		s.wantEven(2*time.Second, 4, 60)
 		workers = append(workers, s.join(1)...)
-		s.wantEven(4*time.Second, 5, 12)
+		s.wantEven(9*time.Second, 4, 0)
+		s.wantEven(2*time.Second, 5, 12)
 		for i, old := range workers { // each replacement inherits the items of its predecessor
 			workers[i] = s.join(1)[0]
-			time.Sleep(time.Second)
+			time.Sleep(8 * time.Second)
 			old.leave()
 			s.wantEven(500*time.Millisecond, 5, 12)
 			if err := <-old.ended; !errors.Is(err, context.Canceled) {
@@ -160,10 +163,129 @@ func TestDivideMovesTheMinimum(t *testing.T) {
 		workers[1].route.move("")
 		s.wantEven(11*time.Second, 3, 15)
 		workers[1].route.move(s.address)
-		s.wantEven(15*time.Second, 4, 15)
+		s.wantEven(25*time.Second, 4, 15)
 		s.wantEven(10*time.Minute, 4, 0)
 		if status, err := s.operator.Admin().Status(s.Context()); err != nil || status.Leases != 4 || len(s.errors) != 0 {
 			s.Errorf("leases = %d, %v, and errors = %v; want one lease per worker and no errors", status.Leases, err, s.errors)
+		}
+	})
+}
+
+// crashLoop starts a worker again and again for a while, and calls check before each crash.
+func (s *groupScene) crashLoop(lifetime, total time.Duration, check func()) {
+	for range total / lifetime {
+		w := s.join(1)[0]
+		time.Sleep(lifetime)
+		check()
+		w.crash()
+	}
+}
+
+// crash stops a worker without a word to the server.
+func (w *groupWorker) crash() {
+	w.route.move("")
+	w.leave()
+}
+
+func TestDivideRunsBesideCrashLoop(t *testing.T) {
+	for _, lifetime := range []time.Duration{700 * time.Millisecond, 1700 * time.Millisecond, 4 * time.Second} {
+		runGroupScene(t, 60, func(s *groupScene) {
+			healthy := s.join(4)
+			s.wantEven(4*time.Second, 4, 60)
+			s.crashLoop(lifetime, 30*time.Second, func() { s.wantEven(0, 4, 0) })
+			healthy[0].leave()
+			s.crashLoop(lifetime, time.Minute, func() {})
+			s.crashLoop(lifetime, 20*time.Second, func() {
+				if loads := s.loads(0); len(loads) != 3 {
+					s.Errorf("loads = %v, want all items on the three healthy workers", loads)
+				}
+			})
+		})
+	}
+}
+
+func TestRestartedWorkerInheritsItsItems(t *testing.T) {
+	runGroupScene(t, 80, func(s *groupScene) {
+		workers := s.join(4)
+		s.wantEven(4*time.Second, 4, 80)
+		workers[0].crash()
+		time.Sleep(time.Second)
+		s.join(1)
+		s.wantEven(time.Minute, 4, 20)
+	})
+}
+
+func TestDivideRescuesItemsOfIdleMember(t *testing.T) {
+	runGroupScene(t, 30, func(s *groupScene) {
+		idle, err := s.operator.Grant(s.Context(), time.Hour)
+		if err != nil {
+			s.Fatal(err)
+		}
+		if _, err := idle.Acquire(s.Context(), division.Group("g").MemberLock(idle.ID(), division.NewList(s.items))); err != nil {
+			s.Fatal(err)
+		}
+		s.join(2)
+		s.loads(10 * time.Second)
+	})
+}
+
+func TestDivideMarksFailingItem(t *testing.T) {
+	for _, timeout := range []time.Duration{0, 2 * time.Minute} {
+		runGroupScene(t, 1, func(s *groupScene) {
+			var isRepaired atomic.Bool
+			s.start(s.items, func(ctx context.Context, item string, l *client.Lock) error {
+				if isRepaired.Load() {
+					return errors.Join(l.SetMetadata(ctx, map[string]string{"own": "entry"}), untilCanceled(ctx, item, l))
+				}
+				time.Sleep(timeout)
+				return fmt.Errorf("secret: %w", &net.OpError{Err: errors.New("secret")})
+			})
+			wantMetadata := func(after time.Duration, want map[string]string) (revision uint64) {
+				s.Helper()
+				time.Sleep(after)
+				k, err := s.operator.Get(s.Context(), "g/items/000")
+				if err != nil || !maps.Equal(k.Holders[0].Metadata, want) {
+					s.Fatalf("holders = %+v, %v; want the metadata %v", k.Holders, err, want)
+				}
+				return k.Holders[0].MetadataRevision
+			}
+			marked := map[string]string{division.FailingKey: "net.OpError"}
+			wantMetadata(4*time.Second+2*timeout, nil)
+			if wantMetadata(4*time.Second+timeout, marked) != wantMetadata(time.Hour, marked) {
+				s.Error("the retries have written the metadata again")
+			}
+			isRepaired.Store(true)
+			wantMetadata(30*time.Second+timeout, map[string]string{division.FailingKey: "net.OpError", "own": "entry"})
+			wantMetadata(30*time.Second+2*timeout, map[string]string{"own": "entry"})
+		})
+	}
+}
+
+func TestDivideDoesNotMarkRareFailures(t *testing.T) {
+	runGroupScene(t, 1, func(s *groupScene) {
+		s.start(s.items, func(context.Context, string, *client.Lock) error {
+			time.Sleep(6 * time.Minute)
+			return errors.New("the connection was reset")
+		})
+		time.Sleep(time.Hour)
+		if k, err := s.operator.Get(s.Context(), "g/items/000"); err != nil || k.Holders[0].MetadataRevision != 0 {
+			s.Errorf("holders = %+v, %v; want no mark", k.Holders, err)
+		}
+	})
+}
+
+func TestDivideSpreadsRetries(t *testing.T) {
+	runGroupScene(t, 20, func(s *groupScene) {
+		var times sync.Map
+		s.start(s.items, func(context.Context, string, *client.Lock) error {
+			times.Store(time.Now(), true)
+			return errors.New("the database is down")
+		})
+		time.Sleep(time.Minute)
+		distinct := 0
+		times.Range(func(_, _ any) bool { distinct++; return true })
+		if distinct < 50 {
+			s.Errorf("20 items were retried at %d different times, want each at its own", distinct)
 		}
 	})
 }
@@ -182,7 +304,7 @@ func TestDivideOutlastsOutage(t *testing.T) {
 			s.mu.Unlock()
 			s.startServer()
 			s.wantEven(2*time.Minute, 3, starts)
-			s.join(2)
+			s.join(2, client.Settle(4*time.Second))
 			s.wantEven(5*time.Second, 5, 12)
 		})
 	}
@@ -311,8 +433,8 @@ func TestDivideContainsBadItems(t *testing.T) {
 		})
 		s.loads(2 * time.Minute)
 		for item, text := range map[string]string{"fails": "no such tenant", "panics": "panic: a bug", "bad\x00name": "name"} {
-			if got := s.errorsOf(item); len(got) < 4 || len(got) > 9 || !strings.Contains(got[0].Error(), text) {
-				s.Errorf("%q reported %d errors, want 4 to 9 with %q: %v", item, len(got), text, got)
+			if got := s.errorsOf(item); len(got) < 4 || len(got) > 12 || !strings.Contains(got[0].Error(), text) {
+				s.Errorf("%q reported %d errors, want 4 to 12 with %q: %v", item, len(got), text, got)
 			}
 		}
 		if n := returns.Load(); n < 110 || n > 120 || len(s.errorsOf("returns")) != 0 {

@@ -1,0 +1,54 @@
+"""Runs the planner's examples, which the Go client runs too."""
+
+import pathlib
+
+from distlock.division import ItemList, Planner, View, item_lock, member_lock
+
+EXAMPLES = pathlib.Path(__file__).resolve().parents[3] / "internal/division/testdata/examples.txt"
+
+
+class Example:
+    """The state of one case. Each public method is an event."""
+
+    def __init__(self):
+        self._view, self._list, self._now, self._members = View("g"), ItemList([]), 0, {}
+
+    def list(self, *items):
+        self._list = ItemList(items)
+
+    def join(self, *leases):
+        for lease in leases:
+            self._members[lease] = Planner(int(lease), self._now + 3, self._now + 30, 6), self._list
+            self.lock(self.name(lease), lease)
+
+    def name(self, lease):
+        return member_lock("g", int(lease), self._members[lease][1])
+
+    def lock(self, name, lease):
+        self._view.granted(name, int(lease))
+
+    def holds(self, lease, *items):
+        for item in items:
+            self.lock(item_lock("g", item), lease)
+
+    def waits(self, lease, *items):
+        for item in items:
+            self._view.queued(item_lock("g", item), int(lease))
+
+    def at(self, time):
+        self._now = int(time)
+
+    def step(self, lease):
+        planner, listed = self._members[lease]
+        return " ".join(sorted(planner.choose(self._view, listed, [], self._now)[0])) or "nothing"
+
+
+def test_examples():
+    example = Example()
+    for number, line in enumerate(EXAMPLES.read_text("utf-8").splitlines(), 1):
+        event, _, want = line.partition(" -> ")
+        name, *arguments = event.split() or "#"
+        if name == "case":
+            example = Example()
+        elif name != "#":
+            assert (getattr(example, name)(*arguments) or "") == want, f"line {number}: {line}"
