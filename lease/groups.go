@@ -86,9 +86,10 @@ func (g *Groups) eachOf(e *Event, fn func(group int)) {
 type GroupStatus struct {
 	Holds, Waiters         int
 	OldestHold, OldestWait time.Duration
-	LastRelease            int64 // stamp of the last clean release; 0 if none is known
-	LastSuccess            int64 // likewise, for a release that reported success
-	Workers, Unowned       int   // members of the groups that divide items, and their items without a holder
+	LastRelease            int64                    // stamp of the last clean release; 0 if none is known
+	LastSuccess            int64                    // likewise, for a release that reported success
+	Workers, Unowned       int                      // members of the groups that divide items, and their items without a holder
+	Failing                map[division.Failure]int // their items whose function keeps failing
 }
 
 // GroupStatus returns the state of each group by number, or nil without groups. Its cost is linear
@@ -127,8 +128,29 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 		status := &all[s.groups.groupOf(name.ItemLock(""))]
 		status.Workers += len(census.Members)
 		status.Unowned += census.Unowned()
+		status.countFailing(view, name)
 	}
 	return all
+}
+
+// countFailing adds the failing items of a group that divides items.
+func (s *GroupStatus) countFailing(view *machine.View, g division.Group) {
+	if s.Failing == nil {
+		s.Failing = make(map[division.Failure]int)
+	}
+	view.AscendLocks(g.ItemLock(""), func(k machine.Lock) bool {
+		if _, isItem := g.Item(k.Name); !isItem {
+			return false
+		}
+		for _, h := range k.Holders {
+			for _, entry := range h.Metadata {
+				if entry.Key == division.FailingKey {
+					s.Failing[division.Failure{Worker: h.Owner, Error: entry.Value}]++
+				}
+			}
+		}
+		return true
+	})
 }
 
 // heldNames yields the names of the locks in each hold.

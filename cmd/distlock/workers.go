@@ -23,6 +23,7 @@ type groupView struct {
 	Unowned     int           `json:"unowned"`
 	ListsDiffer bool          `json:"listsDiffer"`
 	Workers     []*workerView `json:"workers"`
+	Failing     int           `json:"failing"`
 
 	members int
 }
@@ -35,15 +36,18 @@ type workerView struct {
 	Listed  int    `json:"listed"`
 	Holds   int    `json:"holds"`
 	Waiting int    `json:"waiting"`
+	Failing int    `json:"failing"`
+	// Errors counts the failing items by the type of their error.
+	Errors map[string]int `json:"errors"`
 }
 
 func workersCommand() *cobra.Command {
 	r := &remote{}
 	return r.addRead(&cobra.Command{
 		Use: "workers [GROUP]", Short: "Show how groups of workers have divided their items", Args: cmdline.AtMostOneArg("GROUP"),
-		Long: `Show a line per worker, and the number of items without an owner, for the
-groups that programs have formed with Divide. A lease that is not a member
-belongs to a worker that is leaving, or has borrowed an item.`,
+		Long: `Show a line per worker for the groups that programs have formed with Divide,
+and count the items that have no owner or keep failing. A lease that is not a
+member belongs to a worker that is leaving, or has borrowed an item.`,
 		Example: `  distlock workers outbox
   distlock lock ls outbox/items/        shows who has each item`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
@@ -86,7 +90,7 @@ func groupViews(locks []client.LockInfo) []groupView {
 			workers[g] = make(map[uint64]*workerView)
 		}
 		if workers[g][lease] == nil {
-			workers[g][lease] = &workerView{LeaseID: lease, Owner: owner}
+			workers[g][lease] = &workerView{LeaseID: lease, Owner: owner, Errors: make(map[string]int)}
 		}
 		return workers[g][lease]
 	}
@@ -96,7 +100,7 @@ func groupViews(locks []client.LockInfo) []groupView {
 			w.Member, w.Listed = true, m.Listed
 		} else if g, ok := division.GroupOf(k.Name); ok {
 			for _, h := range k.Holders {
-				worker(g, h.LeaseID, h.Owner).Holds++
+				worker(g, h.LeaseID, h.Owner).countHold(h)
 			}
 			for _, waiter := range k.Waiters {
 				worker(g, waiter.LeaseID, waiter.Owner).Waiting++
@@ -107,9 +111,30 @@ func groupViews(locks []client.LockInfo) []groupView {
 	for _, g := range slices.Sorted(maps.Keys(censuses)) {
 		c := censuses[g]
 		byLease := slices.SortedFunc(maps.Values(workers[g]), func(a, b *workerView) int { return cmp.Compare(a.LeaseID, b.LeaseID) })
-		groups = append(groups, groupView{string(g), c.Listed, c.Unowned(), c.ListsDiffer, byLease, len(c.Members)})
+		failing := 0
+		for _, w := range byLease {
+			failing += w.Failing
+		}
+		groups = append(groups, groupView{string(g), c.Listed, c.Unowned(), c.ListsDiffer, byLease, failing, len(c.Members)})
 	}
 	return groups
+}
+
+func (w *workerView) countHold(h client.Holder) {
+	w.Holds++
+	if errorType, isFailing := h.Metadata[division.FailingKey]; isFailing {
+		w.Failing++
+		w.Errors[errorType]++
+	}
+}
+
+func showFailures(w io.Writer, g groupView) {
+	for _, worker := range g.Workers {
+		for _, errorType := range slices.Sorted(maps.Keys(worker.Errors)) {
+			fmt.Fprintf(w, "%s failing with %s at %s (lease %d)\n", output.Pluralize(worker.Errors[errorType], "item"),
+				output.Printable(errorType), output.Printable(output.OrDash(worker.Owner)), worker.LeaseID)
+		}
+	}
 }
 
 func showGroups(w io.Writer, groups []groupView) {
@@ -124,6 +149,9 @@ func showGroups(w io.Writer, groups []groupView) {
 			output.Printable(g.Name), output.Pluralize(g.members, "worker"), output.Pluralize(g.Items, "item"), g.Unowned)
 		if g.ListsDiffer {
 			fmt.Fprint(w, " (or more, because the workers' lists differ)")
+		}
+		if g.Failing > 0 {
+			fmt.Fprintf(w, ", %d failing", g.Failing)
 		}
 		fmt.Fprintln(w)
 		var rows [][]string
@@ -140,5 +168,6 @@ func showGroups(w io.Writer, groups []groupView) {
 		if g.Unowned > 0 {
 			fmt.Fprintln(w, "If that lasts, read the workers' logs. They name each item whose name is invalid or whose lock is refused.")
 		}
+		showFailures(w, g)
 	}
 }

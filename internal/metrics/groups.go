@@ -1,11 +1,16 @@
 package metrics
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/distlock/distlock/internal/division"
 )
 
 // OtherGroup is the group label of the locks that match no prefix.
@@ -18,6 +23,7 @@ type Group struct {
 	LastRelease            int64 // nanoseconds since 1970; 0 if none is known
 	LastSuccess            int64 // likewise
 	Workers, Unowned       int
+	Failing                map[division.Failure]int
 }
 
 // groupBuckets span from a short critical section to a job that takes a day.
@@ -76,12 +82,13 @@ var (
 	groupLastSuccess = desc("group_last_success_timestamp_seconds", "Time of a group's last release that reported success; 0 if none is known.", "group")
 	groupWorkers     = desc("group_workers", "Workers that divide items of a group among themselves.", "group")
 	groupUnowned     = desc("group_unowned_items", "Items that those workers list and nobody holds.", "group")
+	groupFailing     = desc("group_failing_items", "Items whose function keeps failing, by worker and error type.", "group", "worker", "error")
 )
 
 // Describe implements prometheus.Collector.
 func (*groupMetrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess, groupWorkers, groupUnowned,
+		groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess, groupWorkers, groupUnowned, groupFailing,
 	} {
 		out <- d
 	}
@@ -101,7 +108,27 @@ func (g *groupMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(groupLastSuccess, time.Duration(s.LastSuccess).Seconds())
 		gauge(groupWorkers, float64(s.Workers))
 		gauge(groupUnowned, float64(s.Unowned))
+		for failure, items := range limitFailures(s.Failing) {
+			out <- prometheus.MustNewConstMetric(groupFailing, prometheus.GaugeValue, float64(items), g.labels[i], failure.Worker, failure.Error)
+		}
 	}
+}
+
+// limitFailures bounds the labels, which clients choose. The failures beyond the first ten share one series with empty labels.
+func limitFailures(all map[division.Failure]int) map[division.Failure]int {
+	const maxSeries = 10
+	limited := map[division.Failure]int{{}: 0}
+	byName := func(a, b division.Failure) int {
+		return cmp.Or(cmp.Compare(a.Worker, b.Worker), cmp.Compare(a.Error, b.Error))
+	}
+	for i, failure := range slices.SortedFunc(maps.Keys(all), byName) {
+		var labels division.Failure
+		if i < maxSeries {
+			labels = division.Failure{Worker: fmt.Sprintf("%.100s", failure.Worker), Error: fmt.Sprintf("%.100s", failure.Error)}
+		}
+		limited[labels] += all[failure]
+	}
+	return limited
 }
 
 // GroupWaited records how long a grant in a group had to wait.

@@ -283,6 +283,14 @@ func TestEveryAlertFires(t *testing.T) {
 			r.Clock.Advance(3 * time.Hour) // a worker is not a job that runs long
 			f.after = scrapeNow(r)
 		})
+		inject("ItemsFailing", func(t *testing.T, f *fault) {
+			r := startLeader(t, withGroups("outbox/"))
+			names, failing := []string{"outbox/workers/1/1-0000000a", "outbox/items/a"}, map[string]string{"distlock.failing": "OSError"}
+			if _, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: names, Ttl: rig.Span(time.Hour), Metadata: failing}); err != nil {
+				t.Fatal(err)
+			}
+			f.after = scrapeNow(r)
+		})
 		inject("CapReached", func(t *testing.T, f *fault) {
 			g := rig.StartWithPolicy(t, `caps: [{principals: ["token:ann"], max-leases: 1}]
 bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")

@@ -254,5 +254,18 @@ func TestGroupWorkers(t *testing.T) {
 			r.Acquire(name, time.Hour)
 		}
 		checkGroupValues(r, map[string]float64{`workers{group="outbox/"}`: 2, `unowned_items{group="outbox/"}`: 3, `workers{group="other"}`: 0})
+
+		for i := range 13 {
+			req := &pb.AcquireRequest{Names: []string{fmt.Sprint("outbox/items/", i)}, Ttl: rig.Span(time.Hour), Owner: fmt.Sprintf("w%02d", max(i, 1))}
+			req.Metadata = map[string]string{"distlock.failing": "OSError"}
+			if _, err := r.Locks().Acquire(rig.Soon(t), req); err != nil {
+				t.Fatal(err)
+			}
+		}
+		checkGroupValues(r, map[string]float64{
+			`failing_items{error="OSError",group="outbox/",worker="w01"}`: 2,
+			`failing_items{error="",group="outbox/",worker=""}`:           2,
+			`failing_items{error="",group="other",worker=""}`:             0,
+		})
 	})
 }

@@ -260,6 +260,15 @@ groups:
           description: Nobody works on these items.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockitemsunowned
 
+      - alert: DistlockItemsFailing
+        expr: max by (job, group, worker, error) (distlock_group_failing_items and on (job, instance) distlock_leader == 1) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.group }} in {{ $labels.job }} has {{ $value }} items that keep failing'
+          description: '{{ if $labels.error }}The worker {{ $labels.worker }} reports {{ $labels.error }}.{{ else }}More than ten workers report errors.{{ end }}'
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockitemsfailing
+
       # The threshold means three losses. It is not 2, because increase() extrapolates.
       - alert: DistlockGroupLosesLocks
         expr: |

@@ -110,6 +110,8 @@ tests:
       - {series: 'distlock_group_workers{job="locks",instance="a",group="nightly"}', values: '0x20'}
       - {series: 'distlock_group_workers{job="locks",instance="a",group="healthy"}', values: '3x20'}
       - {series: 'distlock_group_unowned_items{job="locks",instance="a",group="healthy"}', values: '0x11 50 0x8'}
+      - {series: 'distlock_group_failing_items{job="locks",instance="a",group="healthy",worker="a",error="OSError"}', values: '0x11 50 0x8'}
+      - {series: 'distlock_group_failing_items{job="locks",instance="a",group="sick",worker="a",error="OSError"}', values: '0x5 2x15'}
       - {series: 'distlock_group_oldest_hold_seconds{job="locks",instance="a",group="healthy"}', values: '100000+300x20'}
       - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="healthy"}', values: '-100000x20'}
     promql_expr_test:
@@ -118,3 +120,4 @@ tests:
         exp_samples:
           - {labels: '{alertname="DistlockItemsUnowned",group="neglected"}', value: 1}
           - {labels: '{alertname="DistlockItemsUnowned",group="dead"}', value: 1}
+          - {labels: '{alertname="DistlockItemsFailing",group="sick"}', value: 1}

@@ -7,9 +7,11 @@ import { table } from './table.js';
 import { emptyState, filters, loadingState, mark, ownerLink, to } from './views.js';
 
 const memberLock = /^(.+)\/workers\/(\d{1,19})\/(\d{1,9})-([0-9a-f]{8})$/;
+const failingKey = 'distlock.failing';
 
 /**
- * @typedef {{group: string, leaseId: string, owner: string, principal: string, listed?: number, holds: number, waiting: number}} Row
+ * @typedef {{group: string, leaseId: string, owner: string, principal: string, listed?: number, holds: number, waiting: number,
+ *   failing: number, errors: Set<string>}} Row
  * @typedef {{name: string, rows: Map<string, Row>, digests: Set<string>, members: number, listed: number, held: number}} Group
  */
 
@@ -26,7 +28,7 @@ function groupsOf(locks) {
   const groups = new Map();
   const rowOf = (group, { leaseId, owner, principal }) => {
     const key = String(leaseId);
-    if (!group.rows.has(key)) group.rows.set(key, { group: group.name, leaseId: key, owner, principal, holds: 0, waiting: 0 });
+    if (!group.rows.has(key)) group.rows.set(key, { group: group.name, leaseId: key, owner, principal, holds: 0, waiting: 0, failing: 0, errors: new Set() });
     return group.rows.get(key);
   };
   for (const lock of locks.values()) {
@@ -43,23 +45,32 @@ function groupsOf(locks) {
     const end = lock.name.indexOf('/items/'), group = end > 0 && groups.get(lock.name.slice(0, end));
     if (!group) continue;
     if (lock.holderCount) group.held++;
-    for (const holder of lock.holders) rowOf(group, holder).holds++;
+    for (const holder of lock.holders) {
+      const row = rowOf(group, holder), errorType = holder.metadata?.[failingKey];
+      row.holds++;
+      if (errorType === undefined) continue;
+      row.failing++;
+      row.errors.add(errorType);
+    }
     for (const waiter of lock.waiters) rowOf(group, waiter).waiting++;
   }
   return [...groups.values()].sort((a, b) => a.name < b.name ? -1 : 1);
 }
 
 /** @param {Group} group */
-function summary({ name, members, listed, held, digests }) {
-  const unowned = Math.max(listed - held, 0);
+function summary({ name, members, listed, held, digests, rows }) {
+  const unowned = Math.max(listed - held, 0), failing = [...rows.values()].reduce((sum, row) => sum + row.failing, 0);
   return h('li', { key: name }, h('a', { href: to.locks({ prefix: `${name}/items/` }) }, bdi(name)), `: ${plural(members, 'worker')}, ${plural(listed, 'item')}, `,
-    mark(unowned ? 'waiting' : 'held', `${count(unowned)} without an owner`), digests.size > 1 && " (or more, because the workers' lists differ)");
+    mark(unowned ? 'waiting' : 'held', `${count(unowned)} without an owner`), digests.size > 1 && " (or more, because the workers' lists differ)",
+    failing > 0 && [', ', mark('lost', `${count(failing)} failing`)]);
 }
 
 /** @param {Row} row */
 const cells = row => [
   h('a', { href: to.lease(row.leaseId) }, row.leaseId), bdi(row.group),
-  [ownerLink(row), row.listed === undefined && h('span', { class: 'quiet' }, ' (not a member)')], count(row.holds), count(row.waiting),
+  [ownerLink(row), row.listed === undefined && h('span', { class: 'quiet' }, ' (not a member)'),
+    row.failing > 0 && h('div', {}, mark('lost', `${count(row.failing)} failing`), ' ', bdi([...row.errors].sort().join(', ')))],
+  count(row.holds), count(row.waiting),
 ];
 
 export function workers({ live }, filter) {

@@ -76,7 +76,7 @@ var allowedImports = map[string][]string{
 	"client/clienttest": {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},
 	"internal/auth":     {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile"},
 	"internal/issuers":  {"internal/auth", "internal/tlsfiles", "internal/userfile", "internal/yamlfile"},
-	"internal/metrics":  {},
+	"internal/metrics":  {"internal/division"},
 	"internal/pki":      {"internal/userfile"},
 	"internal/bench":    {"client", "proto/wire", "proto/distlock/v1"},
 	"cmd/distlock": {

@@ -73,4 +73,7 @@ func TestWorkers(t *testing.T) {
 	n.call("locks/release", object{"name": markup + "/items/a", "token": token}, "")
 	n.hold(markup+"/workers/3/4-0000000b", "newer")
 	p.waitForText("2 workers, 4 items, 4 without an owner (or more, because the workers' lists differ)")
+	n.call("locks/acquire", object{"names": []string{markup + "/items/b"}, "ttl": "1h", "owner": "sick", "metadata": object{"distlock.failing": markup}}, "")
+	p.waitForText("lists differ), 1 failing")
+	p.waitForText("1 failing " + markup)
 }
