@@ -17,7 +17,8 @@ var dividedItems = []string{"a", "b", "c", "d", "e", "f", "g"}
 
 // division is the part of the workload in which three workers share dividedItems.
 type division struct {
-	isFinal atomic.Bool // workers no longer leave, and all have the whole list
+	isFinal   atomic.Bool // workers no longer leave, and all have the whole list
+	retireOne func()      // makes a worker leave for good
 
 	mu      sync.Mutex
 	running map[*client.Lock]dividedWork
@@ -25,23 +26,40 @@ type division struct {
 
 type dividedWork struct{ host, item string }
 
-// divide joins the group again and again, with random settings and a list that may lack items.
-func (w *world) divide(r *rand.Rand, u user) {
-	d := &w.division
-	for sleep(w.ctx, between(r, 0, 2*time.Second)) {
-		partial, drain := dividedItems[r.IntN(3):], between(r, 0, time.Second)
-		items := func(context.Context) ([]string, error) {
-			if d.isFinal.Load() {
-				return dividedItems, nil
-			}
-			return partial, nil
+// supervise starts a worker again and again. Each process but the last ends in a crash, and the last one leaves and rejoins.
+func (w *world) supervise(ctx context.Context, r *rand.Rand, processes []user) {
+	for sleep(ctx, between(r, 0, 2*time.Second)) {
+		crashes, lifetime := len(processes) > 1, between(r, 10*time.Second, 2*time.Minute)
+		if crashes {
+			lifetime = between(r, time.Second, 20*time.Second)
 		}
-		ctx, leave := context.WithCancel(w.ctx)
-		timer := time.AfterFunc(between(r, 10*time.Second, 2*time.Minute), func() {
-			if !d.isFinal.Load() {
-				leave()
-			}
-		})
+		leave := w.startWorker(r, processes[0], pick(r, ttls[:2]...))
+		if sleep(ctx, lifetime) && w.division.isFinal.Load() {
+			<-ctx.Done()
+		}
+		if crashes && ctx.Err() == nil {
+			processes[0].sockets.Kill()
+			processes = processes[1:]
+			w.tasks.Go(leave)
+			continue
+		}
+		leave()
+	}
+}
+
+// startWorker joins the group with random settings and a list that may lack items. leave waits until Divide has returned.
+func (w *world) startWorker(r *rand.Rand, u user, ttl time.Duration) (leave func()) {
+	d := &w.division
+	partial, drain, maxDoubt := dividedItems[r.IntN(3):], between(r, 0, time.Second), pick(r, 0, time.Minute)
+	items := func(context.Context) ([]string, error) {
+		if d.isFinal.Load() {
+			return dividedItems, nil
+		}
+		return partial, nil
+	}
+	ctx, cancel := context.WithCancel(w.ctx)
+	var dividing sync.WaitGroup
+	dividing.Go(func() {
 		err := u.Divide(ctx, "group", items, func(ctx context.Context, item string, l *client.Lock) error {
 			w.beginItem(l, dividedWork{u.host, item})
 			<-ctx.Done()
@@ -50,12 +68,14 @@ func (w *world) divide(r *rand.Rand, u user) {
 			defer d.mu.Unlock()
 			delete(d.running, l)
 			return nil
-		}, client.TTL(pick(r, ttls[:2]...)), client.MaxDoubt(pick(r, 0, time.Minute)))
+		}, client.TTL(ttl), client.MaxDoubt(maxDoubt))
 		if ctx.Err() == nil {
 			w.failf("DIVIDE: %s gave up: %v", u.host, err)
 		}
-		timer.Stop()
-		leave()
+	})
+	return func() {
+		cancel()
+		dividing.Wait()
 	}
 }
 
@@ -78,10 +98,38 @@ func (w *world) beginItem(l *client.Lock, work dividedWork) {
 // checkDivision waits until every item has exactly one worker and the shares are even. Call it after the faults have ended.
 func (w *world) checkDivision() {
 	w.division.isFinal.Store(true)
-	for deadline := w.now() + recoveryTime; w.now() < deadline && w.divisionProblem() != "" && !w.failed(); {
+	problem := func() string { return w.divisionProblem(3) }
+	for deadline := w.now() + recoveryTime; w.now() < deadline && problem() != "" && !w.failed(); {
 		w.advance(500 * time.Millisecond)
 	}
-	if problem := w.divisionProblem(); problem != "" && !w.failed() {
+	w.reportDivision(problem())
+}
+
+// checkCrashLoop checks that the healthy workers run all items while another keeps crashing, also after one of them has left.
+func (w *world) checkCrashLoop() {
+	lifetime := between(w.rand, ttls[0]/10, ttls[0]*2/5)
+	live := func(healthy int) (problem string) {
+		u := w.connect("crasher", w.members[0])
+		leave := w.startWorker(w.rand, u, ttls[0])
+		w.advance(lifetime)
+		problem = w.divisionProblem(healthy)
+		u.sockets.Kill()
+		w.tasks.Go(leave)
+		return problem
+	}
+	for range 3 {
+		w.reportDivision(live(3))
+	}
+	w.division.retireOne()
+	problem := live(2)
+	for deadline := w.now() + 2*recoveryTime; w.now() < deadline && problem != "" && !w.failed(); {
+		problem = live(2)
+	}
+	w.reportDivision(problem)
+}
+
+func (w *world) reportDivision(problem string) {
+	if problem != "" && !w.failed() {
 		locks, _, _ := w.operator.ListAll(w.ctx, "group/")
 		for _, lock := range locks {
 			w.notef("%s has the holders %+v and the waiters %+v", lock.Name, lock.Holders, lock.Waiters)
@@ -90,7 +138,8 @@ func (w *world) checkDivision() {
 	}
 }
 
-func (w *world) divisionProblem() string {
+// divisionProblem returns "" if that many workers run all items. Only three must have even shares, because a crashing one distorts the quotas.
+func (w *world) divisionProblem(healthy int) string {
 	d := &w.division
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,7 +156,8 @@ func (w *world) divisionProblem() string {
 			return fmt.Sprintf("item %s has the workers %v", item, workers[item])
 		}
 	}
-	if sorted := slices.Sorted(maps.Values(loads)); !slices.Equal(sorted, []int{2, 2, 3}) {
+	isUneven := healthy == 3 && !slices.Equal(slices.Sorted(maps.Values(loads)), []int{2, 2, 3})
+	if isUneven || len(loads) != healthy || loads["crasher"] > 0 {
 		return fmt.Sprintf("the loads are %v", loads)
 	}
 	return ""

@@ -140,6 +140,9 @@ func (w *world) run() {
 		}
 	}
 	w.checkDivision()
+	if happens(0.33) {
+		w.checkCrashLoop()
+	}
 	w.cancel()
 	w.tasks.Wait()
 	w.checkOrphans()

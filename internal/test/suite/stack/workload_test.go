@@ -20,6 +20,7 @@ import (
 	"github.com/distlock/distlock/internal/clientnet"
 	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 var ttls = []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second}
@@ -45,6 +46,7 @@ type user struct {
 	clock clockwork.Clock
 	rate  float64 // of the clock
 	*traffic
+	sockets *memnet.Process
 }
 
 // connect returns a client that knows all members, in random order after the first.
@@ -104,7 +106,7 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 		w.t.Fatal(err)
 	}
 	w.clients = append(w.clients, c)
-	return user{c, host, len(w.clients), clock, rate, counts}
+	return user{c, host, len(w.clients), clock, rate, counts, sockets}
 }
 
 func (w *world) startWorkload() {
@@ -143,8 +145,13 @@ func (w *world) startWorkload() {
 	}
 	spawn(func(r *rand.Rand) { w.renewByHand(r, script) })
 	for i := range 3 {
-		u := newUser(fmt.Sprint("divider", i+1))
-		spawn(func(r *rand.Rand) { w.divide(r, u) })
+		processes := []user{newUser(fmt.Sprint("divider", i+1))}
+		for range w.rand.IntN(4) {
+			processes = append(processes, w.connect(processes[0].host, w.members[0]))
+		}
+		ctx, retire := context.WithCancel(w.ctx)
+		w.division.retireOne = retire
+		spawn(func(r *rand.Rand) { w.supervise(ctx, r, processes) })
 	}
 	for _, name := range voters {
 		x := &watcher{user: w.connect("watcher-"+name, w.member(name))}
