@@ -38,6 +38,57 @@ func run(ctx context.Context) error {
 	}
 	defer locks.Close()
 
+	// A worker that cannot reach the database leaves the group, so that the others take its tenants.
+	for ctx.Err() == nil {
+		if err := ping(ctx, db); err != nil {
+			log.Print("waiting for the database: ", err)
+			time.Sleep(time.Second)
+			continue
+		}
+		healthy, leave := context.WithCancel(ctx)
+		go func() {
+			defer leave()
+			awaitOutage(healthy, db)
+		}()
+		err := divide(healthy, db, locks)
+		hasLeft := healthy.Err() != nil
+		leave()
+		if !hasLeft {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// ping uses its own connection, because a pool that is busy is not an outage.
+func ping(ctx context.Context, db *pgxpool.Pool) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	conn, err := pgx.ConnectConfig(ctx, db.Config().ConnConfig)
+	if err != nil {
+		return err
+	}
+	return conn.Close(ctx)
+}
+
+// awaitOutage returns when three checks in a row have failed, or ctx is done.
+func awaitOutage(ctx context.Context, db *pgxpool.Pool) {
+	for failures := 0; failures < 3; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(2 * time.Second):
+		}
+		if ping(ctx, db) == nil {
+			failures = 0
+		} else {
+			failures++
+		}
+	}
+	log.Print("leaving the group, because the database does not respond")
+}
+
+func divide(ctx context.Context, db *pgxpool.Pool, locks *client.Client) error {
 	tenants := func(ctx context.Context) ([]string, error) {
 		rows, _ := db.Query(ctx, "SELECT name FROM tenants") // CollectRows returns the error
 		return pgx.CollectRows(rows, pgx.RowTo[string])
@@ -62,6 +113,12 @@ func run(ctx context.Context) error {
 // publishNext publishes and removes a tenant's oldest message. A worker that dies before the commit
 // leaves the message to its successor, so a message may be published twice.
 func publishNext(ctx context.Context, db *pgxpool.Pool, tenant string, lock *client.Lock) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // a call that hangs would keep the tenant from moving
+	defer cancel()
+	// An admission uses up a transaction ID, so an idle tenant only reads. The message itself is read after the admission.
+	if err := db.QueryRow(ctx, "SELECT FROM outbox WHERE tenant = $1 LIMIT 1", tenant).Scan(); err != nil {
+		return err
+	}
 	return sqlfence.ErrorFrom(pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
 		pass := lock.Pass()
 		if _, err := tx.Exec(ctx, "SELECT distlock.distlock_admit($1, $2, $3)", lock.Name(), pass.Token, pass.Floor); err != nil {
