@@ -19,7 +19,7 @@ import (
 type Guard[W any] interface {
 	// Write performs the write unless pass is stale, and raises the stored floor to the
 	// pass's floor in the same step. Either both happen or neither does, even if the
-	// process or the store crashes.
+	// process or the store crashes. Call Raise before you read anything that the write depends on.
 	//
 	// If the write itself fails, Write returns its error unchanged. A store that supports
 	// rollback undoes the write and keeps the old floor. If the write cannot be undone, the

@@ -165,7 +165,7 @@ func (g *Guard) Path(resource string) string { return filepath.Join(g.root, file
 //
 // content runs while the resource is unlocked, so a slow write blocks no other caller. If
 // a new holder raises the floor in the meantime, this write is rejected. content must not
-// depend on the current version; use Update for that.
+// depend on the current version; use Update for that, or call Raise before you read.
 //
 // If ctx is done before the write commits, the write does not happen and Write returns the
 // context's cause.

@@ -222,6 +222,7 @@ var ErrRepliesLost = errors.New("redisfence: the write was applied, but its repl
 // Write runs the commands in order unless pass is stale. See fence.Guard. Redis does not roll back:
 // if a command fails, the earlier commands remain applied and the floor remains raised. If the first
 // command fails, nothing changes. All keys must be in the same slot as FloorKey.
+// Call Raise before you read anything that the commands depend on.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, commands []Command) error {
 	return g.WriteAll(ctx, map[string]fence.Pass{resource: pass}, commands)
 }

@@ -377,6 +377,8 @@ func (a *Admission) confirm(ctx context.Context) error {
 // Write retries after a serialization failure or deadlock only if write has not started. After
 // that, the caller may retry on errors such as SQLSTATE 40001. If the commit itself fails, the
 // write may or may not have happened, as with any database.
+//
+// Read what the write depends on inside write, or call Raise before you read it.
 func (g *Guard) Write(ctx context.Context, resource string, pass fence.Pass, write func(tx *sql.Tx) error) error {
 	return g.WriteAll(ctx, map[string]fence.Pass{resource: pass}, write)
 }

@@ -69,9 +69,11 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
 def test_divide_hands_over_after_a_signal(program: str, number: int, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DISTLOCK_ENDPOINTS", distlock_server)
     program = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)\n" + program.replace(", work)", ", work, settle=0)")
-    with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as running:
+    with subprocess.Popen([sys.executable, "-uc", program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as running:
         assert running.stdout and "working on" in running.stdout.readline()
         running.send_signal(number)
-        running.stdout.read()
+        errors = running.communicate()[1]
+    if number == signal.SIGTERM:
+        assert (running.returncode, errors) == (0, "")
     with distlock.Client(distlock_server) as client:
         assert not list(client.list("tenants/"))

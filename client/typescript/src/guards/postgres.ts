@@ -64,6 +64,7 @@ export class PostgresGuard {
   /**
    * Runs work in a guarded transaction on an idle connection, and commits. Any error rolls it back.
    * It throws StaleError before the work if a resource has seen a newer token. The work's errors pass through errorFrom.
+   * Read what you will write back inside the work, because a stale holder can still write until the pass is admitted.
    */
   async write<T>(client: PostgresClient | PostgresJsClient, lock: PassHolder, resources: string | readonly string[], work: () => T | PromiseLike<T>): Promise<T> {
     validate.callback("work", work);
@@ -88,7 +89,7 @@ export class PostgresGuard {
     }
   }
 
-  /** Checks the pass and raises the floor in your own transaction. Call it first, and roll back after any error. */
+  /** Checks the pass and raises the floor in your own transaction. Call it before you read, and roll back after any error. */
   async admit(client: PostgresClient | PostgresJsClient, lock: PassHolder, resources: string | readonly string[]): Promise<Admission> {
     const admission = await this.#prepare(await queryOf(client), lock, resources)();
     await admission.confirm(); // fails if there is no transaction, before any unguarded write

@@ -48,6 +48,7 @@ export class RedisGuard {
   /**
    * Runs commands atomically, or throws StaleError if the resource has seen a newer token. It returns
    * their replies, or none if the write was a resend. If a command fails, earlier ones stay applied.
+   * Call admit before you read anything that the commands depend on.
    */
   async write(lock: PassHolder, resource: string, ...commands: RedisCommand[]): Promise<unknown[]> {
     const { token, floor } = validPass(lock, resource);

@@ -114,7 +114,7 @@ public final class JdbcGuard {
 
     /**
      * Runs work in a guarded transaction on its own connection, and commits. Any exception rolls it back, and passes through
-     * {@link #rethrow}.
+     * {@link #rethrow}. Read what you will write back inside the work, because a stale holder can still write until the passes are admitted.
      *
      * @throws StalePassException before the work, if a resource has seen a newer token
      */
@@ -146,7 +146,7 @@ public final class JdbcGuard {
     }
 
     /**
-     * Checks the passes and raises the floors in a transaction that you manage. Call it first, and roll back after any exception.
+     * Checks the passes and raises the floors in a transaction that you manage. Call it before you read, and roll back after any exception.
      *
      * @throws StalePassException if a resource has seen a newer token
      */
