@@ -42,7 +42,8 @@ type runner struct {
 	authError atomic.Pointer[client.Error] // the server's most recent authentication error
 	settled   bool                         // a release was attempted, or the lock is left to expire
 
-	hasMinHold bool // the server enforces --hold-at-least
+	hasMinHold   bool        // the server enforces --hold-at-least
+	isWaitingOut atomic.Bool // the lock is released, so an outage no longer matters
 
 	pausedAt  time.Time      // zero unless the command is paused
 	wasCutOff bool           // this process was running when the pause began, so the network or the servers caused it
@@ -108,7 +109,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if hint := scriptHint(path, result.Code); hint != "" {
 		cmdline.Notify("%s: %s", output.Printable(path), hint)
 	}
-	err = r.finish(lock, result, granted)
+	err = r.finish(c, lock, result, granted)
 	if recall, _ := lock.Recall(); r.replace > 0 && recall.ToLeaseID != 0 {
 		// A process manager must not restart this run, because it would replace its successor.
 		return &cmdline.ExitError{Code: cmdline.ExitReplaced, Err: err}
@@ -167,7 +168,7 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 }
 
 // finish releases the lock if that is safe, and returns the error that run exits with.
-func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time.Time) error {
+func (r *runner) finish(c *client.Client, lock *client.Lock, result supervise.Result, granted time.Time) error {
 	if len(result.Left) > 0 {
 		r.settled = true
 		return &cmdline.ExitError{Code: cmdline.ExitLost, Err: fmt.Errorf("not permitted to kill %s: %s still held and will expire in %s",
@@ -192,7 +193,7 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 		return r.lostExit(lock, cause)
 	}
 	endangered := result.Asked && !recalled // after a recall, exiting in time is not a failure
-	if !endangered && !r.waitAtLeast(lock, granted) {
+	if !endangered && !r.hasMinHold && !r.waitAtLeast(lock, granted) {
 		return r.exit(result)
 	}
 	timeout := 3 * time.Second
@@ -212,6 +213,9 @@ func (r *runner) finish(lock *client.Lock, result supervise.Result, granted time
 		return r.lostExit(lock, impendingLoss(lock))
 	case err != nil && !isOverdue(err): // the limit may cut --hold-at-least short
 		cmdline.Notify("the command exited, but releasing the lock failed: %s", cmdline.ErrorLine(err))
+	}
+	if r.hasMinHold && !recalled {
+		r.waitWhileClosed(c, lock, granted)
 	}
 	return r.exit(result)
 }
@@ -282,49 +286,6 @@ func (r *runner) exit(result supervise.Result) error {
 // nothing, because cron would mail it.
 func isInteractive() bool { return output.TerminalWidth(os.Stderr) > 0 }
 
-// waitAtLeast waits out --hold-at-least, or the maximum hold time if that is shorter. It returns
-// false if the lock was lost, or a signal interrupted the wait and the lock is left to expire.
-func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
-	left := time.Until(granted.Add(min(r.holdAtLeast, cmp.Or(lock.AtMost(), r.holdAtLeast))))
-	if r.hasMinHold {
-		left += minHoldSlack
-	}
-	if left <= 0 {
-		return true
-	}
-	if isInteractive() {
-		cmdline.Notify("the command exited; %s held for another %s", lockSubject(lock), output.Duration(left))
-	}
-	timer := time.NewTimer(left)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-			return true
-		case <-lock.Done():
-			if isOverdue(lock.Err()) { // the client stops first, so a release still avoids the lock-delay
-				return true
-			}
-			cmdline.Notify("%s", cmdline.ErrorLine(lock.Err()))
-			return false
-		case <-lock.Recalled():
-			return true
-		case sig := <-r.signals:
-			if ignorable(sig) {
-				continue
-			}
-			if r.hasMinHold {
-				left = max(r.holdAtLeast-time.Since(granted), 0)
-				cmdline.Notify("%s closed for another %s; use 'distlock lock break' to end that early", lockSubject(lock), output.Duration(left))
-				return true
-			}
-			r.settled = true
-			cmdline.Notify("%s still held and will expire in %s", lockSubject(lock), timeToExpiry(lock))
-			return false
-		}
-	}
-}
-
 // timeToExpiry formats the time until the server frees a lock that is not renewed. That happens
 // a sixth of the TTL after the client stops relying on the lock.
 func timeToExpiry(lock *client.Lock) string {
@@ -350,6 +311,9 @@ func (r *runner) onWarning(w client.Warning) {
 		case r.nearLimit <- struct{}{}:
 		default:
 		}
+		return
+	}
+	if r.isWaitingOut.Load() {
 		return
 	}
 	if w.LeaseID == 0 {

@@ -15,11 +15,14 @@ import (
 )
 
 // With --hold-at-least, a run asks the server for a minimum hold time, and also stays alive for
-// that long. Scripts may rely on the exit time, and it is the only protection if the server cannot
-// enforce the time.
+// that long. Scripts may rely on the exit time. If the server enforces the time, the run releases the lock first, so
+// that the outcome is known at once. Otherwise holding the lock is the only protection.
 
 // minHoldSlack lets the server's timer fire first, so that the lock is free when the run exits.
 const minHoldSlack = 20 * time.Millisecond
+
+// openingPoll is how often a waiting run checks whether its closed lock has been broken.
+const openingPoll = 2 * time.Second
 
 // probeMinHold reports whether to request a minimum hold time. Without it, a request to an older
 // cluster would spend the whole timeout waiting for the level to rise. If the level is unknown, it
@@ -71,6 +74,97 @@ func isMinHoldRefused(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	isTooLong := ok && e.Field == "hold_at_least"
 	return isTooLong || errors.Is(err, client.ErrLevelTooLow)
+}
+
+// timeLeft returns the rest of --hold-at-least, or of the maximum hold time if that is shorter.
+func (r *runner) timeLeft(lock *client.Lock, granted time.Time) time.Duration {
+	return time.Until(granted.Add(min(r.holdAtLeast, cmp.Or(lock.AtMost(), r.holdAtLeast))))
+}
+
+// waitAtLeast keeps the lock for the rest of a --hold-at-least that the server does not enforce. It returns
+// false if the lock was lost, or a signal interrupted the wait and the lock is left to expire.
+func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
+	left := r.timeLeft(lock, granted)
+	if left <= 0 {
+		return true
+	}
+	if isInteractive() {
+		cmdline.Notify("the command exited; %s held for another %s", lockSubject(lock), output.Duration(left))
+	}
+	timer := time.NewTimer(left)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+			return true
+		case <-lock.Done():
+			if isOverdue(lock.Err()) { // the client stops first, so a release still avoids the lock-delay
+				return true
+			}
+			cmdline.Notify("%s", cmdline.ErrorLine(lock.Err()))
+			return false
+		case <-lock.Recalled():
+			return true
+		case sig := <-r.signals:
+			if ignorable(sig) {
+				continue
+			}
+			r.settled = true
+			cmdline.Notify("%s still held and will expire in %s", lockSubject(lock), timeToExpiry(lock))
+			return false
+		}
+	}
+}
+
+// waitWhileClosed waits after the release until the minimum hold time has passed, an operator has opened the lock, or a signal arrives.
+func (r *runner) waitWhileClosed(c *client.Client, lock *client.Lock, granted time.Time) {
+	left := r.timeLeft(lock, granted) + minHoldSlack
+	if left <= 0 {
+		return
+	}
+	if isInteractive() {
+		cmdline.Notify("the command exited; %s closed for another %s", lockSubject(lock), output.Duration(left))
+	}
+	r.isWaitingOut.Store(true)
+	ctx, stop := context.WithTimeout(context.Background(), left)
+	defer stop()
+	go func() {
+		if awaitOpening(ctx, c, lock.Name()) {
+			stop()
+		}
+	}()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case sig := <-r.signals:
+			if !ignorable(sig) {
+				left = max(r.holdAtLeast-time.Since(granted), 0)
+				cmdline.Notify("%s closed for another %s; use 'distlock lock break' to end that early", lockSubject(lock), output.Duration(left))
+				return
+			}
+		}
+	}
+}
+
+// awaitOpening reports whether a lock has opened. It gives up when ctx is done, or if it may not read the lock.
+func awaitOpening(ctx context.Context, c *client.Client, name string) bool {
+	ticker := time.NewTicker(openingPoll)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-ticker.C:
+		}
+		k, err := c.Get(ctx, name)
+		if errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrUnauthenticated) {
+			return false
+		}
+		if err == nil && k.MinHoldRemaining == 0 {
+			return true
+		}
+	}
 }
 
 // releaseUnused releases the lock of a command that never started, so that another host can run it.

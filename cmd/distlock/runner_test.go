@@ -51,7 +51,7 @@ func TestRunExitCodeAndRelease(t *testing.T) {
 					<-lock.Recalled()
 				}
 				r := &runner{runOptions: &runOptions{remote: remote{timeout: time.Second}}}
-				err = r.finish(lock, x.result, time.Now())
+				err = r.finish(nil, lock, x.result, time.Now())
 				var exit *cmdline.ExitError
 				if !errors.As(err, &exit) || exit.Code != x.code || exit.Signal != x.signal {
 					t.Errorf("%#v, want code %d and signal %d", exit, x.code, x.signal)
@@ -90,7 +90,7 @@ func TestRunAtMaximumHoldTime(t *testing.T) {
 				}
 				r := &runner{runOptions: &runOptions{remote: remote{timeout: time.Second}, holdAtLeast: time.Hour}}
 				finished := make(chan error)
-				go func() { finished <- r.finish(lock, x.result, time.Now()) }()
+				go func() { finished <- r.finish(nil, lock, x.result, time.Now()) }()
 				synctest.Wait()
 				s.Advance(4 * time.Second)
 				err = <-finished
