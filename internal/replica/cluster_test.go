@@ -1033,6 +1033,28 @@ func TestRemovedMemberHostCanBeReused(t *testing.T) {
 	})
 }
 
+func TestExpiredPeerCertificateIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, net: newNetwork(), nodes: make(map[string]*node)}
+		members, issue := map[string]string{"n1": memnet.Address(), "n2": memnet.Address()}, newCA(t)
+		configs := map[string]*tls.Config{"n1": issue("n1"), "n2": issue("n2")}
+		for _, cfg := range configs {
+			cfg.Certificates[0].Leaf, _ = x509.ParseCertificate(cfg.Certificates[0].Certificate[0])
+		}
+		time.Sleep(2 * time.Hour)
+		core, log := observer.New(zapcore.WarnLevel)
+		for id, address := range members {
+			c.start(Config{NodeID: id, PeerAddress: address, InitialCluster: members, Logger: zap.New(core), PeerTLS: func() *tls.Config { return configs[id] }})
+		}
+		for _, why := range []string{"rejected another member's certificate, because it or its CA has expired", "another member rejected this one, whose certificate"} {
+			eventually(t, "a member logs: "+why, func() bool { return log.Filter(whyHasPrefix(why)).Len() > 0 })
+		}
+		if all := fmt.Sprint(log.AllUntimed()); strings.Contains(all, "same CA") {
+			t.Errorf("the log blames the CA: %s", all)
+		}
+	})
+}
+
 // TestCAMismatchIsLogged checks that members with different CAs each log which member they
 // reject, and that they are rejected. The warnings are rate-limited, because members retry
 // constantly.

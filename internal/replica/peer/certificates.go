@@ -138,15 +138,32 @@ var errWrongName = errors.New("its certificate does not name it")
 // times a second.
 const refusalLogInterval = time.Minute
 
+// hasExpired reports whether this node's own certificate is outside its period of validity.
+func (n *Network) hasExpired() bool {
+	if n.cfg.TLS == nil {
+		return false
+	}
+	now := time.Now()
+	return slices.ContainsFunc(n.cfg.TLS().Certificates, func(c tls.Certificate) bool {
+		return c.Leaf != nil && (now.After(c.Leaf.NotAfter) || now.Before(c.Leaf.NotBefore))
+	})
+}
+
 // logCertificateError logs err if a certificate caused it. Raft only retries, so nothing else
 // would explain why a member never joins. address is empty for an incoming connection.
 func (n *Network) logCertificateError(conn net.Conn, address string, err error) {
 	var alert *net.OpError
 	why, node := "", ""
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	isAlert := errors.As(err, &alert) && alert.Op == "remote error"
 	switch {
-	case errors.As(err, &alert) && alert.Op == "remote error":
+	case isInvalid && invalid.Reason == x509.Expired:
+		why = "rejected another member's certificate, because it or its CA has expired or is not valid yet: renew it, or correct the clock"
+	case isAlert && n.hasExpired():
+		why = "another member rejected this one, whose certificate has expired or is not valid yet: renew it, or correct the clock"
+	case isAlert:
 		why = "another member rejected this one: check that both certificates are signed by the same CA"
-	case errors.As(err, new(x509.CertificateInvalidError)), errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, errWrongName):
+	case isInvalid, errors.As(err, new(x509.UnknownAuthorityError)), errors.Is(err, errWrongName):
 		why = "rejected another member's certificate: check that both certificates are signed by the same CA"
 	case errors.As(err, new(tls.RecordHeaderError)):
 		why = "rejected a connection without TLS: check that every member has --peer-cert"
