@@ -29,6 +29,7 @@ func (s *Store) SetGroups(groups *Groups) {
 	if groups != nil {
 		count := len(groups.prefixes) + 1
 		s.groups, s.lastReleases, s.lastSuccesses = groups, make([]int64, count), make([]int64, count)
+		s.groupLocks = make([]groupLocks, len(groups.prefixes))
 	}
 }
 
@@ -43,9 +44,42 @@ func (s *Store) recordReleases(events []Event) {
 				if e.Outcome != nil && e.Outcome.Succeeded {
 					s.lastSuccesses[group] = e.Stamp
 				}
+				s.recordName(group, lock.Name)
 			}
 		}
 	}
+}
+
+// groupLocks records which of a group's locks have been released since the store was created.
+type groupLocks struct {
+	hasExact bool   // the one whose name is the prefix
+	other    string // the first with a longer name, or ""
+}
+
+func (s *Store) recordName(group int, name string) {
+	if group == len(s.groupLocks) {
+		return
+	}
+	if seen := &s.groupLocks[group]; len(name) == len(s.groups.prefixes[group]) {
+		seen.hasExact = true
+	} else if seen.other == "" {
+		seen.other = name
+	}
+}
+
+// SharedGroup is a group that is named after one lock, but counts another too. The successes of one job then hide the failures of the other.
+type SharedGroup struct{ Prefix, OtherLock string }
+
+// SharedGroups returns such groups, as far as this store has seen both locks released.
+func (s *Store) SharedGroups() (list []SharedGroup) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for group, seen := range s.groupLocks {
+		if seen.hasExact && seen.other != "" {
+			list = append(list, SharedGroup{s.groups.prefixes[group], seen.other})
+		}
+	}
+	return list
 }
 
 // LastReleases returns the stamps to save with a snapshot.

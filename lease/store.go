@@ -23,9 +23,10 @@ type Store struct {
 	waiting    waitingWatchers
 	subscriber Subscriber // may be nil
 
-	groups        *Groups // nil for none; set before the store is shared
-	lastReleases  []int64 // by group; see LastReleases
-	lastSuccesses []int64 // likewise, for releases that reported success
+	groups        *Groups      // nil for none; set before the store is shared
+	lastReleases  []int64      // by group; see LastReleases
+	lastSuccesses []int64      // likewise, for releases that reported success
+	groupLocks    []groupLocks // by group, except the one for all other locks
 }
 
 // Subscriber receives every change of a Store, in order. Its methods run while the store is

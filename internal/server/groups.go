@@ -1,9 +1,13 @@
 package server
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/lease"
@@ -46,4 +50,34 @@ func (s *Server) groupStatus() []metrics.Group {
 	})
 	list, _ := shared.([]metrics.Group)
 	return list
+}
+
+// groupMistakes describes the groups in which one job can hide the failures of another.
+func (s *Server) groupMistakes() (list []error) {
+	for _, g := range s.store.SharedGroups() {
+		list = append(list, fmt.Errorf("the metrics group of the lock %q also counts %q, so a success of one hides failures of the other; "+
+			"add %[2]q to --metrics-groups", g.Prefix, g.OtherLock))
+	}
+	return list
+}
+
+// pollGroups logs each group in which one job can hide the failures of another, until ctx is canceled.
+func (s *Server) pollGroups(ctx context.Context) {
+	ticker := s.cfg.Clock.NewTicker(pollInterval)
+	defer ticker.Stop()
+	logged := make(map[lease.SharedGroup]bool)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.Chan():
+		}
+		for _, g := range s.store.SharedGroups() {
+			if !logged[g] {
+				logged[g] = true
+				s.cfg.Logger.Warn("a job's metrics group also counts another lock; add that lock to --metrics-groups",
+					zap.String("group", g.Prefix), zap.String("lock", g.OtherLock))
+			}
+		}
+	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
@@ -267,5 +269,26 @@ func TestGroupWorkers(t *testing.T) {
 			`failing_items{error="",group="outbox/",worker=""}`:           2,
 			`failing_items{error="",group="other",worker=""}`:             0,
 		})
+	})
+}
+
+func TestSecondJobInGroupIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		core, log := observer.New(zap.WarnLevel)
+		r := rig.Start(t, withGroups("jobs/report", "orders", "jobs/sync"), func(c *server.Config) { c.Logger = zap.New(core) })
+		for _, name := range []string{"jobs/report", "jobs/report-cleanup", "orders/1", "orders/2", "jobs/sync", "jobs/sync", "unmatched"} {
+			release(r, r.Acquire(name, time.Hour))
+		}
+		for range 2 {
+			r.Clock.Advance(time.Minute)
+			time.Sleep(time.Second)
+		}
+		if warnings := log.FilterMessageSnippet("metrics group"); warnings.Len() != 1 || warnings.All()[0].ContextMap()["lock"] != "jobs/report-cleanup" {
+			t.Errorf("warnings = %v, want one about jobs/report-cleanup", warnings.All())
+		}
+		health, err := pb.NewClusterServiceClient(r.Conn).Health(rig.Soon(t), &pb.HealthRequest{})
+		if got := health.GetMistakes(); len(got) != 1 || !strings.Contains(got[0], `add "jobs/report-cleanup" to --metrics-groups`) {
+			t.Errorf("mistakes = %q, %v; want one about jobs/report-cleanup", got, err)
+		}
 	})
 }

@@ -39,6 +39,9 @@ func (s *Server) Run(ctx context.Context) error {
 	if s.access.issuers != nil {
 		readers.Go(func() { s.access.issuers.Run(loop) })
 	}
+	if len(s.cfg.MetricsGroups) > 0 {
+		readers.Go(func() { s.pollGroups(loop) })
+	}
 	if s.access.policy.Load() != nil {
 		readers.Go(func() { s.pollCaps(loop) })
 	}

@@ -58,7 +58,7 @@ workloadIdentity:
   publicKeys: false
   audience: distlock
 
-# More server flags, without their dashes, such as {max-ttl: 1h, metrics-groups: [nightly, reports/]}.
+# More server flags, without their dashes, such as {max-ttl: 1h, metrics-groups: [jobs/backup/, jobs/report/]}.
 settings: {}
 
 # Each member's volume. Kubernetes does not let you change these after the installation.
