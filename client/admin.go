@@ -238,6 +238,9 @@ func healthOf(r *pb.HealthResponse) Health {
 		Issuers: mapSlice(r.GetIssuers(), func(i *pb.Issuer) Issuer {
 			return Issuer{Name: i.GetName(), URL: i.GetUrl(), Audience: i.GetAudience(), Keys: int(i.GetKeys()), Trouble: i.GetTrouble()}
 		}),
+		Tokens: mapSlice(r.GetTokens(), func(t *pb.TokenExpiry) TokenExpiry {
+			return TokenExpiry{Name: t.GetName(), ExpiresAt: timeOf(t.GetExpiresAt())}
+		}),
 		Mistakes:     r.GetMistakes(),
 		Caps:         mapSlice(r.GetCaps(), capReached),
 		RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),

@@ -298,12 +298,19 @@ type Health struct {
 	DiskTrouble              string // why the disk is currently not writable; "" if it is writable
 	Certificates             []ShownCertificate
 	Issuers                  []Issuer
-	Mistakes                 []string // up to 16 values in the server's settings and files that are valid, but probably mistyped
+	Tokens                   []TokenExpiry // up to 16 bearer tokens that will expire, or that callers still present after their expiry
+	Mistakes                 []string      // up to 16 values in the server's settings and files that are valid, but probably mistyped
 
 	// Only the leader reports these, each with up to 16 entries. RefusedPrincipals has one for each
 	// principal and reason, except for locks that were not free.
 	Caps                            []CapReached
 	RefusedLocks, RefusedPrincipals []Refusals
+}
+
+// TokenExpiry is the time from which a server rejects the bearer token with a name.
+type TokenExpiry struct {
+	Name      string
+	ExpiresAt time.Time
 }
 
 // Issuer describes a JWT issuer that a server trusts.

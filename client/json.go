@@ -212,8 +212,13 @@ func (h Health) MarshalJSON() ([]byte, error) {
 		field{"nodeId", h.NodeID}, timeField("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
 		field{"digestBegun", h.DigestBegun}, listField("usage", h.Usage), pointerField("disk", h.Disk), listField("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
 		listField("issuers", h.Issuers), listField("caps", h.Caps), listField("refusedLocks", h.RefusedLocks), listField("refusedPrincipals", h.RefusedPrincipals),
-		listField("mistakes", h.Mistakes),
+		listField("mistakes", h.Mistakes), listField("tokens", h.Tokens),
 	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (t TokenExpiry) MarshalJSON() ([]byte, error) {
+	return object(field{"name", t.Name}, timeField("expiresAt", t.ExpiresAt))
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.

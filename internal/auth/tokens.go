@@ -138,8 +138,9 @@ type knownTokens struct {
 }
 
 type knownToken struct {
-	identity Identity
-	entry    TokenEntry
+	identity  Identity
+	entry     TokenEntry
+	presented *atomic.Int64 // when a caller last did so, in Unix seconds; it survives reloads
 }
 
 // LoadTokens reads a token file.
@@ -159,7 +160,11 @@ func (t *Tokens) Reload() error {
 	}
 	known := &knownTokens{byHash: make(map[[sha256.Size]byte]*knownToken), byText: make(map[string]*knownToken), digest: digestTokens(list)}
 	for _, e := range list {
-		known.byHash[e.Hash] = &knownToken{Identity{Principal: e.Principal(), Expires: e.Expires}, e}
+		presented := new(atomic.Int64)
+		if old := t.known.Load(); old != nil && old.byHash[e.Hash] != nil {
+			presented = old.byHash[e.Hash].presented
+		}
+		known.byHash[e.Hash] = &knownToken{Identity{Principal: e.Principal(), Expires: e.Expires}, e, presented}
 	}
 	t.known.Store(known)
 	return nil
@@ -200,7 +205,11 @@ func (t *Tokens) Lookup(token string) (Identity, error) {
 	if k == nil {
 		return Identity{}, errUnknownToken
 	}
-	if k.entry.Expired(t.clock.Now()) {
+	now := t.clock.Now()
+	if k.presented.Load() != now.Unix() { // a store on every call would make the CPUs contend
+		k.presented.Store(now.Unix())
+	}
+	if k.entry.Expired(now) {
 		return Identity{}, &AuthError{Reason: TokenExpired, Principal: k.identity.Principal,
 			Message: fmt.Sprintf("the token %s expired at %s: request a new one", k.entry.Name, k.entry.Expires.UTC().Format(time.RFC3339))}
 	}

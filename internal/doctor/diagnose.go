@@ -426,6 +426,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	for _, mistake := range h.Mistakes {
 		r.add(Hint, node, "mistyped", "correct the value, unless it is intended", "%s", mistake)
 	}
+	r.checkTokens(node, h)
 	r.checkRefusals(h)
 }
 

@@ -40,10 +40,17 @@ type Status struct {
 	Caps      []Cap
 	Limits    []Limit
 	Issuers   []Issuer
+	Tokens    []Token
 	Data      *Data    // nil for an in-memory server, and until the first measurement
 	History   *History // nil if the node keeps none
 	// Writing is how long the disk write in progress has taken, or 0 if there is none.
 	Writing time.Duration
+}
+
+// Token is a bearer token that will expire, or that callers still present after its expiry.
+type Token struct {
+	Name    string
+	Expires time.Time
 }
 
 // Member is a member of the cluster.
@@ -242,6 +249,10 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	for _, i := range s.Issuers {
 		gauge(desc("issuer_keys", "Signing keys that this member has for a JWT issuer.", "issuer"), float64(i.Keys), i.Name)
 		gauge(desc("issuer_up", "1 if the last attempt to get a JWT issuer's keys succeeded.", "issuer"), boolToFloat(i.Up), i.Name)
+	}
+	for _, t := range s.Tokens {
+		const help = "Expiry time of a bearer token. An expired one is reported only while callers still present it."
+		gauge(desc("token_expiry_timestamp_seconds", help, "token"), float64(t.Expires.Unix()), t.Name)
 	}
 	for _, l := range s.Limits {
 		if l.Most > 0 {

@@ -26,6 +26,7 @@ import (
 	"github.com/jonboulle/clockwork"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -300,6 +301,16 @@ bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
 			g.Clock.Advance(11 * time.Second)
 			time.Sleep(time.Second)
 			f.after = scrape{g.DoHTTPAs(g.As(t, "token:ann"), "/metrics", "").Body, g.Clock.Now()}
+		})
+		inject("TokenExpires", func(t *testing.T, f *fault) {
+			r := startLeader(t, func(c *server.Config) {
+				_, entry := auth.NewToken("job", c.Clock.Now().Add(24*time.Hour))
+				c.Tokens = filepath.Join(t.TempDir(), "tokens")
+				if err := auth.AddToken(c.Tokens, entry, false, nil); err != nil {
+					t.Fatal(err)
+				}
+			})
+			f.after = scrapeNow(r)
 		})
 		inject("MemberUnreachable", func(t *testing.T, f *fault) {
 			var blocked atomic.Value // only new connections, as a stateful firewall does

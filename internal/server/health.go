@@ -91,7 +91,10 @@ func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 		trouble := strings.ToValidUTF8(i.Trouble, "?") // it may quote the issuer's response
 		out.Issuers = append(out.Issuers, &pb.Issuer{Name: i.Name, Url: i.URL, Audience: i.Audience, Keys: uint32(i.Keys), Trouble: trouble})
 	}
-	mistakes := slices.Concat(s.cfg.Mistakes, s.access.mistakes())
+	for _, token := range s.access.tokens.Expiries(16) {
+		out.Tokens = append(out.Tokens, &pb.TokenExpiry{Name: token.Name, ExpiresAt: timestamppb.New(token.Expires)})
+	}
+	mistakes := slices.Concat(s.cfg.Mistakes, s.groupMistakes(), s.access.mistakes())
 	for _, mistake := range mistakes[:min(len(mistakes), 16)] {
 		out.Mistakes = append(out.Mistakes, strings.ToValidUTF8(mistake.Error(), "?"))
 	}

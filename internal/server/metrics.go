@@ -29,6 +29,9 @@ func (s *Server) status() metrics.Status {
 	for _, i := range s.access.issuers.Status() {
 		out.Issuers = append(out.Issuers, metrics.Issuer{Name: i.Name, Keys: i.Keys, Up: i.Keys > 0 && i.Trouble == ""})
 	}
+	for _, token := range s.access.tokens.Expiries(100) {
+		out.Tokens = append(out.Tokens, metrics.Token(token))
+	}
 	if caps := s.caps.Load(); caps != nil {
 		out.Caps = *caps
 	}

@@ -182,6 +182,15 @@ groups:
           description: Once it expires, it will be rejected and connections will fail.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcertificateends
 
+      - alert: DistlockTokenExpires
+        expr: min by (job, token) (distlock_token_expiry_timestamp_seconds) - time() < 7 * 24 * 3600
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The token {{ $labels.token }} of {{ $labels.job }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired, but is still in use{{ end }}'
+          description: Callers with an expired token are rejected, so their jobs do not run.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocktokenexpires
+
       - alert: DistlockReloadFailed
         expr: distlock_last_reload_successful == 0
         for: 5m

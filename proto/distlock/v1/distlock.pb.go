@@ -6068,7 +6068,10 @@ type HealthResponse struct {
 	// Likewise, with an entry for each principal and reason, except for locks that were not free.
 	RefusedPrincipals []*Refusals `protobuf:"bytes,13,rep,name=refused_principals,json=refusedPrincipals,proto3" json:"refused_principals,omitempty"`
 	// Up to 16 values in the node's settings, policy and issuers file that are valid, but probably mistyped.
-	Mistakes      []string `protobuf:"bytes,14,rep,name=mistakes,proto3" json:"mistakes,omitempty"`
+	Mistakes []string `protobuf:"bytes,14,rep,name=mistakes,proto3" json:"mistakes,omitempty"`
+	// Up to 16 bearer tokens that will expire, or that callers have presented to this node after
+	// their expiry in the last 26 hours. The earliest is first.
+	Tokens        []*TokenExpiry `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6201,6 +6204,67 @@ func (x *HealthResponse) GetMistakes() []string {
 	return nil
 }
 
+func (x *HealthResponse) GetTokens() []*TokenExpiry {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+// TokenExpiry is the time from which callers with a bearer token are rejected.
+type TokenExpiry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token's name in the token file.
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TokenExpiry) Reset() {
+	*x = TokenExpiry{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TokenExpiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TokenExpiry) ProtoMessage() {}
+
+func (x *TokenExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TokenExpiry.ProtoReflect.Descriptor instead.
+func (*TokenExpiry) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *TokenExpiry) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TokenExpiry) GetExpiresAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpiresAt
+	}
+	return nil
+}
+
 // CapReached describes a principal that is at a cap of the policy, or was refused for it in the
 // last minute.
 type CapReached struct {
@@ -6220,7 +6284,7 @@ type CapReached struct {
 
 func (x *CapReached) Reset() {
 	*x = CapReached{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6232,7 +6296,7 @@ func (x *CapReached) String() string {
 func (*CapReached) ProtoMessage() {}
 
 func (x *CapReached) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6245,7 +6309,7 @@ func (x *CapReached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapReached.ProtoReflect.Descriptor instead.
 func (*CapReached) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CapReached) GetPrincipal() string {
@@ -6301,7 +6365,7 @@ type OwnerUsage struct {
 
 func (x *OwnerUsage) Reset() {
 	*x = OwnerUsage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6313,7 +6377,7 @@ func (x *OwnerUsage) String() string {
 func (*OwnerUsage) ProtoMessage() {}
 
 func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6326,7 +6390,7 @@ func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerUsage.ProtoReflect.Descriptor instead.
 func (*OwnerUsage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *OwnerUsage) GetOwner() string {
@@ -6360,7 +6424,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6372,7 +6436,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6385,7 +6449,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Issuer) GetName() string {
@@ -6437,7 +6501,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6513,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6462,7 +6526,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Usage) GetOf() string {
@@ -6502,7 +6566,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6514,7 +6578,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6527,7 +6591,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -6579,7 +6643,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6591,7 +6655,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6604,7 +6668,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Certificate) GetTo() string {
@@ -6636,7 +6700,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6712,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6661,7 +6725,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 type WhoAmIResponse struct {
@@ -6680,7 +6744,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6692,7 +6756,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6705,7 +6769,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -6750,7 +6814,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6762,7 +6826,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6775,7 +6839,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -6813,7 +6877,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +6889,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +6902,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -6871,7 +6935,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6883,7 +6947,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6896,7 +6960,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -6915,7 +6979,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6927,7 +6991,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6940,7 +7004,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -6958,7 +7022,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6970,7 +7034,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6983,7 +7047,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 type RemoveMemberRequest struct {
@@ -6995,7 +7059,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7007,7 +7071,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7020,7 +7084,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -7038,7 +7102,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7050,7 +7114,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7063,7 +7127,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
 }
 
 type TransferLeadershipRequest struct {
@@ -7076,7 +7140,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7088,7 +7152,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7101,7 +7165,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -7120,7 +7184,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7132,7 +7196,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7145,7 +7209,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -7163,7 +7227,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7175,7 +7239,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7188,7 +7252,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
 }
 
 type BackupResponse struct {
@@ -7201,7 +7265,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7277,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7226,7 +7290,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -7257,7 +7321,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7333,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7348,7 +7412,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7360,7 +7424,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7963,7 +8027,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\x12\x18\n" +
 	"\atrouble\x18\f \x01(\tR\atrouble\"2\n" +
 	"\rHealthRequest\x12!\n" +
-	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\xe3\x04\n" +
+	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x95\x05\n" +
 	"\x0eHealthResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -7979,7 +8043,12 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x04caps\x18\v \x03(\v2\x17.distlock.v1.CapReachedR\x04caps\x12:\n" +
 	"\rrefused_locks\x18\f \x03(\v2\x15.distlock.v1.RefusalsR\frefusedLocks\x12D\n" +
 	"\x12refused_principals\x18\r \x03(\v2\x15.distlock.v1.RefusalsR\x11refusedPrincipals\x12\x1a\n" +
-	"\bmistakes\x18\x0e \x03(\tR\bmistakes\"\xaf\x01\n" +
+	"\bmistakes\x18\x0e \x03(\tR\bmistakes\x120\n" +
+	"\x06tokens\x18\x0f \x03(\v2\x18.distlock.v1.TokenExpiryR\x06tokens\"\\\n" +
+	"\vTokenExpiry\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
+	"\n" +
+	"expires_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\"\xaf\x01\n" +
 	"\n" +
 	"CapReached\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x10\n" +
@@ -8115,7 +8184,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -8189,235 +8258,238 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Member)(nil),                     // 69: distlock.v1.Member
 	(*HealthRequest)(nil),              // 70: distlock.v1.HealthRequest
 	(*HealthResponse)(nil),             // 71: distlock.v1.HealthResponse
-	(*CapReached)(nil),                 // 72: distlock.v1.CapReached
-	(*OwnerUsage)(nil),                 // 73: distlock.v1.OwnerUsage
-	(*Issuer)(nil),                     // 74: distlock.v1.Issuer
-	(*Usage)(nil),                      // 75: distlock.v1.Usage
-	(*Disk)(nil),                       // 76: distlock.v1.Disk
-	(*Certificate)(nil),                // 77: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 78: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 79: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 80: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 81: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 82: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 83: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 84: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 85: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 86: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 87: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 88: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 89: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 90: distlock.v1.BackupResponse
-	nil,                                // 91: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 92: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 93: distlock.v1.Holder.MetadataEntry
-	nil,                                // 94: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 95: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 96: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 97: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 98: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 99: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 100: google.protobuf.Timestamp
+	(*TokenExpiry)(nil),                // 72: distlock.v1.TokenExpiry
+	(*CapReached)(nil),                 // 73: distlock.v1.CapReached
+	(*OwnerUsage)(nil),                 // 74: distlock.v1.OwnerUsage
+	(*Issuer)(nil),                     // 75: distlock.v1.Issuer
+	(*Usage)(nil),                      // 76: distlock.v1.Usage
+	(*Disk)(nil),                       // 77: distlock.v1.Disk
+	(*Certificate)(nil),                // 78: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 79: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 80: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 81: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 82: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 83: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 84: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 85: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 86: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 87: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 88: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 89: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 90: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 91: distlock.v1.BackupResponse
+	nil,                                // 92: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 93: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 94: distlock.v1.Holder.MetadataEntry
+	nil,                                // 95: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 96: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 97: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 98: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 99: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 100: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 101: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	99,  // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	99,  // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	99,  // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	91,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	99,  // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	99,  // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	100, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	100, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	100, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	92,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	100, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	100, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	8,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	99,  // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	100, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	9,   // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	100, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	99,  // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	101, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	100, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
 	12,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
-	92,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	99,  // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	99,  // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	93,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	100, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	100, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	24,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	24,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	26,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	27,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	99,  // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	99,  // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	100, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	100, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	25,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
-	100, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
-	100, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	101, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	101, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
 	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	100, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	93,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	99,  // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	101, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	94,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	100, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	17,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	99,  // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	99,  // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	100, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	100, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	100, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	94,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	101, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	95,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	24,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	30,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	100, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	101, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	4,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	99,  // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	100, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	17,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	99,  // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	100, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	31,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	99,  // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	99,  // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	100, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	100, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	17,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	38,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	5,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	100, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	99,  // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	99,  // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	101, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	100, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	100, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
 	12,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
-	100, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	100, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	100, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	101, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	101, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	101, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	42,  // 65: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	100, // 66: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	101, // 66: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
 	45,  // 67: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	41,  // 68: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
-	100, // 69: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	100, // 70: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	99,  // 71: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	101, // 69: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	101, // 70: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	100, // 71: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
 	2,   // 72: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
 	1,   // 73: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	100, // 74: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	100, // 75: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	100, // 76: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	99,  // 77: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	101, // 74: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	101, // 75: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	101, // 76: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	100, // 77: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
 	44,  // 78: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 79: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
 	43,  // 80: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
 	12,  // 81: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
-	100, // 82: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	100, // 83: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	100, // 84: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	99,  // 85: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	95,  // 86: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	99,  // 87: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	96,  // 88: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	97,  // 89: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	101, // 82: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	101, // 83: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	101, // 84: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	100, // 85: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	96,  // 86: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	100, // 87: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	97,  // 88: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	98,  // 89: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
 	2,   // 90: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
 	0,   // 91: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
 	57,  // 92: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
 	0,   // 93: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
 	57,  // 94: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	99,  // 95: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	99,  // 96: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	98,  // 97: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	100, // 98: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	100, // 95: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	100, // 96: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	99,  // 97: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	101, // 98: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
 	8,   // 99: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
 	2,   // 100: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	100, // 101: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	101, // 101: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
 	59,  // 102: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
 	60,  // 103: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
 	26,  // 104: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
 	27,  // 105: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	99,  // 106: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	99,  // 107: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	100, // 106: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	100, // 107: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
 	69,  // 108: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	100, // 109: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	101, // 109: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
 	68,  // 110: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
 	67,  // 111: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
 	66,  // 112: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
 	63,  // 113: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
 	64,  // 114: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
 	65,  // 115: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	100, // 116: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	100, // 117: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	100, // 118: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	100, // 119: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	99,  // 120: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	99,  // 121: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	100, // 122: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	75,  // 123: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	76,  // 124: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	77,  // 125: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	74,  // 126: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	72,  // 127: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
+	101, // 116: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	101, // 117: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	101, // 118: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	101, // 119: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	100, // 120: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	100, // 121: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	101, // 122: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	76,  // 123: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	77,  // 124: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	78,  // 125: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	75,  // 126: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	73,  // 127: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
 	25,  // 128: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
 	25,  // 129: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
-	73,  // 130: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
-	99,  // 131: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	99,  // 132: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	100, // 133: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	100, // 134: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
-	80,  // 135: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	100, // 136: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	99,  // 137: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	58,  // 138: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	50,  // 139: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	17,  // 140: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	99,  // 141: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	58,  // 142: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 143: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 144: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	18,  // 145: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	20,  // 146: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	28,  // 147: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	22,  // 148: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	32,  // 149: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	34,  // 150: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	13,  // 151: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	15,  // 152: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	36,  // 153: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	39,  // 154: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	46,  // 155: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	48,  // 156: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	51,  // 157: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	53,  // 158: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	55,  // 159: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	61,  // 160: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	70,  // 161: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	78,  // 162: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	81,  // 163: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	83,  // 164: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	85,  // 165: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	87,  // 166: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	89,  // 167: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 168: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 169: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	19,  // 170: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	21,  // 171: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	29,  // 172: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	23,  // 173: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	33,  // 174: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	35,  // 175: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	14,  // 176: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	16,  // 177: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	37,  // 178: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	40,  // 179: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	47,  // 180: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	49,  // 181: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	52,  // 182: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	54,  // 183: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	56,  // 184: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	62,  // 185: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	71,  // 186: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	79,  // 187: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	82,  // 188: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	84,  // 189: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	86,  // 190: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	88,  // 191: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	90,  // 192: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	168, // [168:193] is the sub-list for method output_type
-	143, // [143:168] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	72,  // 130: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
+	101, // 131: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	74,  // 132: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
+	100, // 133: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	100, // 134: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	101, // 135: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	101, // 136: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	81,  // 137: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	101, // 138: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	100, // 139: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	58,  // 140: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	50,  // 141: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	17,  // 142: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	100, // 143: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	58,  // 144: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	6,   // 145: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	10,  // 146: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	18,  // 147: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	20,  // 148: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	28,  // 149: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	22,  // 150: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	32,  // 151: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	34,  // 152: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	13,  // 153: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	15,  // 154: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	36,  // 155: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	39,  // 156: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	46,  // 157: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	48,  // 158: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	51,  // 159: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	53,  // 160: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	55,  // 161: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	61,  // 162: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	70,  // 163: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	79,  // 164: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	82,  // 165: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	84,  // 166: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	86,  // 167: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	88,  // 168: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	90,  // 169: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	7,   // 170: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	11,  // 171: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	19,  // 172: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	21,  // 173: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	29,  // 174: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	23,  // 175: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	33,  // 176: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	35,  // 177: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	14,  // 178: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	16,  // 179: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	37,  // 180: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	40,  // 181: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	47,  // 182: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	49,  // 183: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	52,  // 184: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	54,  // 185: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	56,  // 186: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	62,  // 187: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	71,  // 188: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	80,  // 189: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	83,  // 190: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	85,  // 191: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	87,  // 192: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	89,  // 193: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	91,  // 194: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	170, // [170:195] is the sub-list for method output_type
+	145, // [145:170] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -8431,7 +8503,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   93,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

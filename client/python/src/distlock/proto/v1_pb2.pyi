@@ -378,7 +378,7 @@ class HealthRequest(_message.Message):
     def __init__(self, digest_index: _Optional[int] = ...) -> None: ...
 
 class HealthResponse(_message.Message):
-    __slots__ = ["caps", "certificates", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "usage"]
+    __slots__ = ["caps", "certificates", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
     CAPS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     DIGEST_BEGUN_FIELD_NUMBER: _ClassVar[int]
@@ -392,6 +392,7 @@ class HealthResponse(_message.Message):
     REFUSED_LOCKS_FIELD_NUMBER: _ClassVar[int]
     REFUSED_PRINCIPALS_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
+    TOKENS_FIELD_NUMBER: _ClassVar[int]
     USAGE_FIELD_NUMBER: _ClassVar[int]
     caps: _containers.RepeatedCompositeFieldContainer[CapReached]
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
@@ -406,8 +407,9 @@ class HealthResponse(_message.Message):
     refused_locks: _containers.RepeatedCompositeFieldContainer[Refusals]
     refused_principals: _containers.RepeatedCompositeFieldContainer[Refusals]
     time: _timestamp_pb2.Timestamp
+    tokens: _containers.RepeatedCompositeFieldContainer[TokenExpiry]
     usage: _containers.RepeatedCompositeFieldContainer[Usage]
-    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ...) -> None: ...
 
 class HeldLock(_message.Message):
     __slots__ = ["floor", "name", "slots"]
@@ -1228,6 +1230,14 @@ class Term(_message.Message):
     seen_at: _timestamp_pb2.Timestamp
     term: int
     def __init__(self, term: _Optional[int] = ..., leader: _Optional[str] = ..., seen_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class TokenExpiry(_message.Message):
+    __slots__ = ["expires_at", "name"]
+    EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    expires_at: _timestamp_pb2.Timestamp
+    name: str
+    def __init__(self, name: _Optional[str] = ..., expires_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class TransferLeadershipRequest(_message.Message):
     __slots__ = ["id"]

@@ -1,0 +1,26 @@
+package doctor
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/client"
+)
+
+func TestTokensAreNamed(t *testing.T) {
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	var r Report
+	r.checkTokens("n1", &client.Health{Time: now, Tokens: []client.TokenExpiry{
+		{Name: "expired-job", ExpiresAt: now}, {Name: "expiring-job", ExpiresAt: now.Add(tokenHint - 1)}, {Name: "fresh-job", ExpiresAt: now.Add(tokenHint)},
+	}})
+	if len(r.Findings) != 2 {
+		t.Fatalf("findings = %v, want two", r.Findings)
+	}
+	for i, name := range []string{"expired-job", "expiring-job"} {
+		if f := r.Findings[i]; !strings.Contains(fmt.Sprint(f), name) || (f.Result == Wrong) != (i == 0) {
+			t.Errorf("finding = %v, want it to name %s, and to be a problem only after the expiry", f, name)
+		}
+	}
+}
