@@ -45,7 +45,9 @@ streamed to it instead.`,
 				defer c.Close()
 				from = func(to io.Writer) error { return c.Admin().Backup(cmd.Context(), to) }
 			}
-			info, summaryOut, err := backup(cmd, args[0], from)
+			progress := output.StartProgress("backing up")
+			info, summaryOut, err := backup(cmd, args[0], func(to io.Writer) error { return from(io.MultiWriter(to, progress)) })
+			progress.Stop()
 			if err != nil {
 				return err
 			}
@@ -159,12 +161,14 @@ directories and --join. With a policy or required client certificates, also run
 			} else if output.TerminalWidth(f) > 0 {
 				return cmdline.Usage("standard input is a terminal: pipe in a backup, or name a FILE")
 			}
-			cfg.From, cfg.Now = f, time.Now()
 			cmdline.RestrictUmask()
 			if portDirs, _ := filepath.Glob("distlock-data-*"); len(portDirs) > 0 && !cmd.Flags().Changed("data-dir") {
 				return cmdline.Usage("found data directories for several ports: use --data-dir to choose one, such as distlock-data or %s", portDirs[0])
 			}
+			progress := output.StartProgress("restoring")
+			cfg.From, cfg.Now = io.TeeReader(f, progress), time.Now()
 			res, err := server.Restore(cfg)
+			progress.Stop()
 			if err != nil {
 				return fmt.Errorf("failed to restore %s: %w", args[0], err)
 			}
@@ -202,7 +206,9 @@ this grace period with --holders-stopped.`,
 			}
 			cfg.Now = time.Now()
 			cmdline.RestrictUmask()
+			progress := output.StartProgress("recovering")
 			res, err := server.Recover(cfg)
+			progress.Stop()
 			if err != nil {
 				return fmt.Errorf("failed to recover %s: %w", cfg.Dir, err)
 			}

@@ -89,39 +89,47 @@ func backupInfo(s snapshot, version string, now time.Time) BackupInfo {
 // ErrNotBackup indicates that a file is not a complete backup.
 var ErrNotBackup = errors.New("not a complete backup")
 
-// CheckBackup verifies a whole backup and returns its info. Errors: ErrNotBackup, read errors.
-func CheckBackup(from io.Reader) (info BackupInfo, err error) {
-	info, _, _, err = readBackup(from)
-	return info, err
+// CheckBackup verifies a backup's checksum in constant memory, and returns its info. Errors: ErrNotBackup, read errors.
+func CheckBackup(from io.Reader) (BackupInfo, error) {
+	return scanBackup(from, func(io.Reader) error { return nil })
 }
 
 func readBackup(from io.Reader) (info BackupInfo, n note, m *machine.Machine, err error) {
+	info, err = scanBackup(from, func(body io.Reader) (err error) {
+		n, m, err = readSnapshot(body)
+		return err
+	})
+	return info, n, m, err
+}
+
+// scanBackup passes a backup's snapshot to read, and verifies the checksum afterward.
+func scanBackup(from io.Reader, read func(io.Reader) error) (info BackupInfo, err error) {
 	in := bufio.NewReaderSize(from, 1<<20)
 	sum := sha256.New()
 	for i := range 2 { // the magic, then the info
 		line, err := in.ReadSlice('\n')
 		if err != nil || i == 0 && string(line) != backupMagic {
-			return info, n, nil, fmt.Errorf("%w: it does not start with a distlock backup header", ErrNotBackup)
+			return info, fmt.Errorf("%w: it does not start with a distlock backup header", ErrNotBackup)
 		}
 		sum.Write(line)
 		if i == 1 {
 			if err := json.Unmarshal(line, &info); err != nil {
-				return info, n, nil, fmt.Errorf("%w: %w", ErrNotBackup, err)
+				return info, fmt.Errorf("%w: %w", ErrNotBackup, err)
 			}
 		}
 	}
 	body := &checksumReader{in: in, sum: sum}
-	n, m, err = readSnapshot(body)
+	err = read(body)
 	if err == nil {
 		_, err = io.Copy(io.Discard, body)
 	}
 	if err != nil {
-		return info, n, nil, fmt.Errorf("%w: %w", ErrNotBackup, err)
+		return info, fmt.Errorf("%w: %w", ErrNotBackup, err)
 	}
 	if !bytes.Equal(sum.Sum(nil), body.tail) {
-		return info, n, nil, fmt.Errorf("%w: its checksum does not match", ErrNotBackup)
+		return info, fmt.Errorf("%w: its checksum does not match", ErrNotBackup)
 	}
-	return info, n, m, nil
+	return info, nil
 }
 
 // checksumReader reads and hashes all of in except the last sha256.Size bytes, which it stores
