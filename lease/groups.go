@@ -92,20 +92,47 @@ type GroupStatus struct {
 	Failing                map[division.Failure]int // their items whose function keeps failing
 }
 
-// GroupStatus returns the state of each group by number, or nil without groups. Its cost is linear
-// in the number of leases and acquisitions, but it reads a view, so it does not block writers.
+// A scan takes about a microsecond for each acquisition. Reusing a large one for reusePerAcquisition
+// times its size limits the scans to a few percent of a CPU, however often they are requested.
+const (
+	minReusedScan       = 10_000
+	reusePerAcquisition = 40 * time.Microsecond
+)
+
+// groupScan is the result of a pass over all acquisitions.
+type groupScan struct {
+	groups []GroupStatus
+	until  time.Time // how long it may be reused
+}
+
+// GroupStatus returns the state of each group by number, or nil without groups. The times of the last releases are always
+// current. The rest comes from a scan, which does not block writers, and is reused for a while if it was large.
 func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 	if s.groups == nil {
 		return nil
 	}
-	all := make([]GroupStatus, len(s.groups.prefixes)+1)
 	s.mu.Lock()
-	view := s.machine.Copy()
-	for group, stamp := range s.lastReleases {
-		all[group].LastRelease, all[group].LastSuccess = stamp, s.lastSuccesses[group]
-	}
+	scan, releases, successes := s.groupScan, slices.Clone(s.lastReleases), slices.Clone(s.lastSuccesses)
 	s.mu.Unlock()
+	if !now.Before(scan.until) {
+		view := s.View()
+		scan = groupScan{groups: s.scanGroups(view, now)}
+		if counts := view.Counts(); counts.Holds+counts.Waiters >= minReusedScan {
+			scan.until = now.Add(time.Duration(counts.Holds+counts.Waiters) * reusePerAcquisition)
+		}
+		s.mu.Lock()
+		s.groupScan = scan
+		s.mu.Unlock()
+	}
+	all := slices.Clone(scan.groups)
+	for group := range all {
+		all[group].LastRelease, all[group].LastSuccess = releases[group], successes[group]
+	}
+	return all
+}
 
+func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
+	all := make([]GroupStatus, len(s.groups.prefixes)+1)
 	var list []int
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]

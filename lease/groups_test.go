@@ -90,3 +90,30 @@ func BenchmarkGroupStatus(b *testing.B) {
 		s.GroupStatus(time.Time{})
 	}
 }
+
+func TestLargeGroupScanIsReused(t *testing.T) {
+	s, start, requests := storeWithGroups("a"), time.Unix(0, 0), 100
+	hold := func(n int) {
+		var batch machine.Batch
+		for range n {
+			requests++
+			names := []string{fmt.Sprint("a", requests)}
+			batch.Commands = append(batch.Commands, &machine.Acquire{Request: RequestID(requests), Names: names, Mode: machine.Exclusive, TTL: 1})
+		}
+		s.Apply(batch)
+	}
+	want := func(after time.Duration, holds int, lastRelease int64) {
+		t.Helper()
+		if got := s.GroupStatus(start.Add(after))[0]; got.Holds != holds || got.LastRelease != lastRelease {
+			t.Errorf("after %v: status = %+v, want %d holds and the last release at %d", after, got, holds, lastRelease)
+		}
+	}
+	hold(minReusedScan - 1)
+	want(0, minReusedScan-1, 0)
+	hold(1)
+	want(0, minReusedScan, 0)
+	hold(1)
+	releaseAt(s, "a", 7)
+	want(minReusedScan*reusePerAcquisition-1, minReusedScan, 7)
+	want(minReusedScan*reusePerAcquisition, minReusedScan+1, 7)
+}
