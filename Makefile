@@ -338,11 +338,14 @@ bench: ## run the Go benchmarks matching BENCH here and at BASE, and compare the
 # "-only capacity", "-only survival" or "-only survival -rows cut,late -clients HEAD~1". See internal/test/cmd/compare.
 COMPARE ?=
 
+# Where the compared servers keep their data. Its file system decides which tables are updated.
+COMPARE_DATA ?= $(CURDIR)/.bench
+
 .PHONY: compare
 compare: build ## benchmark against etcd, ZooKeeper and Redis, and regenerate the plots and tables in docs (needs etcd 3.7, haproxy, libzookeeper-java, redis-server, python3-venv, Node.js 20 with npm, and JDK 17 with Maven)
-	mkdir -p .bench
+	mkdir -p .bench $(COMPARE_DATA)
 	$(GO) build -C internal/test/cmd/compare -o $(TOOLS)/compare .
-	TMPDIR=$(CURDIR)/.bench $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
+	TMPDIR=$(COMPARE_DATA) $(TOOLS)/compare -distlock ./distlock -docs docs -results .bench $(COMPARE)
 
 .PHONY: compare-test
 compare-test: ## vet and test the harness of make compare, without measuring

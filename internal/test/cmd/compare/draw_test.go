@@ -49,6 +49,9 @@ func TestPublish(t *testing.T) {
 		if err := errors.Join(publish(c, dir), publish(clusters, dir), publish(faulty, dir)); err != nil {
 			t.Fatal(err)
 		}
+		if err := errors.Join(publish(singleReport{HasJournal: true}, dir), publish(languageReport{HasJournal: true}, dir)); err != nil {
+			t.Fatal(err)
+		}
 		var text []byte
 		for _, page := range pages {
 			part, err := os.ReadFile(filepath.Join(dir, page))

@@ -56,7 +56,7 @@ func buildPrograms(ctx context.Context, o *options) error {
 // measureLanguages runs the language comparison with the first distlock binary.
 func measureLanguages(ctx context.Context, o *options) (languageReport, error) {
 	d := cmp.Or(o.duration, time.Second)
-	r := languageReport{About: fmt.Sprintf("%s, medians of %s of %v, Redis %s",
+	r := languageReport{HasJournal: dataFileSystem().hasJournal, About: fmt.Sprintf("%s, medians of %s of %v, Redis %s",
 		aboutMachine(), counted(o.rounds, "round"), d, version("redis-server", "--version"))}
 	if err := buildPrograms(ctx, o); err != nil {
 		return r, err
@@ -73,8 +73,9 @@ func measureLanguages(ctx context.Context, o *options) (languageReport, error) {
 
 // languageReport holds the results of the language comparison.
 type languageReport struct {
-	About string        `json:"about"`
-	Rows  []languageRow `json:"rows"`
+	About      string        `json:"about"`
+	Rows       []languageRow `json:"rows"`
+	HasJournal bool          `json:"hasJournal"` // as in singleReport
 }
 
 type languageRow struct {
@@ -91,6 +92,9 @@ func (c languageReport) table() string {
 	return out.String()
 }
 
-func (languageReport) figure() figure {
+func (c languageReport) figure() figure {
+	if c.HasJournal {
+		return figure{marker: "<!-- made by make compare: languages, with a journal -->"}
+	}
 	return figure{marker: "<!-- made by make compare: languages -->"}
 }

@@ -142,9 +142,9 @@ func version(program string, args ...string) string {
 	return string(regexp.MustCompile(`\d+(\.\d+)+`).Find(out))
 }
 
-// aboutMachine returns the date, the number of CPUs and the load.
+// aboutMachine returns the date, the number of CPUs, the file system and the load.
 func aboutMachine() string {
-	about := fmt.Sprintf("%s, %d CPUs", time.Now().Format("2 January 2006"), runtime.NumCPU())
+	about := fmt.Sprintf("%s, %d CPUs, %v", time.Now().Format("2 January 2006"), runtime.NumCPU(), dataFileSystem())
 	if load, err := os.ReadFile("/proc/loadavg"); err == nil {
 		about += ", initial load " + strings.Fields(string(load))[0]
 	}

@@ -19,6 +19,8 @@ import (
 type singleReport struct {
 	About string `json:"about"` // the machine and the versions
 	Runs  []run  `json:"runs"`
+	// HasJournal selects the place in the docs, which have a table for each kind of file system.
+	HasJournal bool `json:"hasJournal"`
 }
 
 // run is one run of `distlock bench`.
@@ -38,7 +40,7 @@ func checkSingle(o *options) error {
 
 // measureSingle runs the single-server comparison with the first distlock binary.
 func measureSingle(ctx context.Context, o *options) (singleReport, error) {
-	var c singleReport
+	c := singleReport{HasJournal: dataFileSystem().hasJournal}
 	binary := o.builds[0].path
 	c.About = fmt.Sprintf("%s, etcd %s, Redis %s", aboutMachine(), version("etcd", "--version"), version("redis-server", "--version"))
 	dir, err := dataDir()
@@ -163,6 +165,9 @@ func (c singleReport) table() string {
 }
 
 func (c singleReport) figure() figure {
+	if c.HasJournal {
+		return figure{marker: "<!-- made by make compare: single, with a journal -->"}
+	}
 	f := figure{
 		file:        "comparison.svg",
 		marker:      "<!-- made by make compare -->",
