@@ -52,6 +52,7 @@ type Operations struct {
 	release    pb.Operation_Release
 	acquireReq pb.AcquireRequest
 	releaseReq pb.ReleaseRequest
+	outcome    pb.Outcome
 	durations  [5]durationpb.Duration
 	owner      string // cached from the last acquisition, because most clients use only one owner
 }
@@ -204,7 +205,7 @@ func decodeTime(data []byte, seconds *int64, nanos *int32) bool {
 
 func (o *Operations) decodeRelease(data []byte) bool {
 	r := &o.releaseReq
-	r.Token, r.LeaseId, r.Name, r.RequestId, r.ToLeaseId = 0, 0, "", 0, 0
+	r.Token, r.LeaseId, r.Name, r.RequestId, r.ToLeaseId, r.Outcome = 0, 0, "", 0, 0, nil
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		switch {
 		case field == 1 && text == nil:
@@ -217,6 +218,24 @@ func (o *Operations) decodeRelease(data []byte) bool {
 			r.RequestId = number
 		case field == 5 && text == nil:
 			r.ToLeaseId = number
+		case field == 6 && text != nil && r.Outcome == nil:
+			r.Outcome = &o.outcome
+			return decodeOutcome(text, r.Outcome)
+		default:
+			return false
+		}
+		return true
+	})
+}
+
+func decodeOutcome(data []byte, outcome *pb.Outcome) bool {
+	outcome.Succeeded, outcome.Detail = false, ""
+	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
+		switch {
+		case field == 1 && text == nil:
+			outcome.Succeeded = protowire.DecodeBool(number)
+		case field == 2 && text != nil && utf8.Valid(text):
+			outcome.Detail = string(text)
 		default:
 			return false
 		}

@@ -142,13 +142,8 @@ func AppendOperation(b []byte, op *pb.Operation) ([]byte, error) {
 			return nest(nest(appendAcquire(b, r), inner, 2), at, 1), nil
 		}
 	case *pb.Operation_Release:
-		if r := call.Release; r.GetOutcome() == nil && validUTF8(r.GetName()) {
-			b = appendUint(b, 1, r.GetToken())
-			b = appendUint(b, 2, r.GetLeaseId())
-			b = appendString(b, 3, r.GetName())
-			b = appendUint(b, 4, r.GetRequestId())
-			b = appendUint(b, 5, r.GetToLeaseId())
-			return nest(nest(b, inner, 3), at, 1), nil
+		if r := call.Release; validUTF8(r.GetName(), r.GetOutcome().GetDetail()) {
+			return nest(nest(appendRelease(b, r), inner, 3), at, 1), nil
 		}
 	}
 	return appendMessage(b[:at], 1, op)
@@ -192,6 +187,21 @@ func appendAcquire(b []byte, r *pb.AcquireRequest) []byte {
 	b = appendUint(b, 17, protowire.EncodeBool(r.GetHoldLimits()))
 	if r.GetHoldAtLeast() != nil {
 		b = appendTime(b, 18, r.GetHoldAtLeast())
+	}
+	return b
+}
+
+func appendRelease(b []byte, r *pb.ReleaseRequest) []byte {
+	b = appendUint(b, 1, r.GetToken())
+	b = appendUint(b, 2, r.GetLeaseId())
+	b = appendString(b, 3, r.GetName())
+	b = appendUint(b, 4, r.GetRequestId())
+	b = appendUint(b, 5, r.GetToLeaseId())
+	if outcome := r.GetOutcome(); outcome != nil {
+		at := len(b)
+		b = appendUint(b, 1, protowire.EncodeBool(outcome.GetSucceeded()))
+		b = appendString(b, 2, outcome.GetDetail())
+		b = nest(b, at, 6)
 	}
 	return b
 }

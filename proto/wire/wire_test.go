@@ -33,6 +33,9 @@ func requests() []*pb.MultiplexRequest {
 		release(&pb.ReleaseRequest{Token: 7, LeaseId: 8}),
 		release(&pb.ReleaseRequest{Token: ^uint64(0), Name: "orders/1"}),
 		release(&pb.ReleaseRequest{Token: 7, LeaseId: 8, RequestId: 1, ToLeaseId: 9}),
+		release(&pb.ReleaseRequest{Token: 7, Outcome: &pb.Outcome{Detail: "exit 9"}}),
+		release(&pb.ReleaseRequest{Token: 7, Outcome: &pb.Outcome{Succeeded: true}}),
+		release(&pb.ReleaseRequest{Token: 7, Outcome: &pb.Outcome{}}),
 		release(&pb.ReleaseRequest{}),
 		{Call: &pb.Operation_Release{Release: &pb.ReleaseRequest{Token: 1}}},
 		{Id: 3},
@@ -468,5 +471,19 @@ func forEachField(m protoreflect.Message, try func(field string)) {
 		} else {
 			m.Clear(f)
 		}
+	}
+}
+
+// Every scoped lock reports an outcome, so such a release must not fall back to protobuf.
+func TestSuccessfulReleaseIsDecodedWithoutAllocation(t *testing.T) {
+	release := &pb.ReleaseRequest{Token: 7, LeaseId: 8, Outcome: &pb.Outcome{Succeeded: true}}
+	data := marshal(t, &pb.MultiplexRequest{Operations: []*pb.Operation{{Id: 1, Call: &pb.Operation_Release{Release: release}}}})
+	var ops Operations
+	allocations := testing.AllocsPerRun(100, func() {
+		ops.Reset(data)
+		ops.Each(func(*pb.Operation) error { return nil })
+	})
+	if allocations != 0 {
+		t.Errorf("decoding allocates %v times, want 0", allocations)
 	}
 }
