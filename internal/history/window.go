@@ -18,6 +18,9 @@ const (
 	ShortHold = time.Second
 	// maxCountedLocks limits the locks that have their own count in one window.
 	maxCountedLocks = 256
+	// maxFailures and maxFailuresPerLock limit the short holds that one window lists because their work failed.
+	maxFailures        = 256
+	maxFailuresPerLock = 16
 	// maxListed limits the events in one transaction. Each event can dirty a separate page, and a
 	// sync of the log has to wait until all those pages are written.
 	maxListed = 1024
@@ -48,6 +51,9 @@ type window struct {
 	unnamed Period            // counted holds of the locks that are not in counts
 	omitted uint64            // the last revision that is not listed; 0 for none
 
+	failures       int            // short holds that are listed because their work failed
+	failuresByLock map[string]int // the same, by the hold's first lock
+
 	inherited   int    // how many acquisitions were pending at the end of the previous window
 	bytes       int    // estimated size of listed and pending
 	first, last int64  // stamps of the first and the last event
@@ -65,6 +71,7 @@ type acquisition struct{ queued, granted *machine.Event }
 func (w *window) add(e *machine.Event, r *rate) {
 	if w.revision == 0 {
 		w.first, w.pending, w.counts = e.Stamp, make(map[acquisitionID]acquisition), make(map[string]*Entry)
+		w.failuresByLock = make(map[string]int)
 	}
 	if w.last, w.revision = e.Stamp, e.Revision; len(e.Locks) == 0 {
 		return
@@ -103,17 +110,17 @@ func (w *window) add(e *machine.Event, r *rate) {
 }
 
 // isFull reports whether the window must be written. At a high rate, every window lists the holds
-// that it inherited and the first hold on each counted lock. Their events are exempt from
+// that it inherited, the first hold on each counted lock, and some failures. Their events are exempt from
 // maxListed, because windows would otherwise become too short to count any hold.
 func (w *window) isFull(maxBytes int) bool {
 	const eventsPerHold = 3
-	return w.bytes >= maxBytes || len(w.listed) >= maxListed+eventsPerHold*(w.inherited+len(w.counts))
+	return w.bytes >= maxBytes || len(w.listed) >= maxListed+eventsPerHold*(w.inherited+len(w.counts)+w.failures)
 }
 
 // end counts or lists a pending hold that has ended.
 func (w *window) end(a acquisition, e *machine.Event) {
 	start := cmp.Or(a.queued, a.granted)
-	if e.Cause != machine.EndReleased || e.Stamp-start.Stamp >= int64(ShortHold) || w.isFirst(e) {
+	if e.Cause != machine.EndReleased || e.Stamp-start.Stamp >= int64(ShortHold) || w.isFirst(e) || w.admitFailure(e) {
 		w.list(a.queued, a.granted, e)
 		return
 	}
@@ -144,6 +151,18 @@ func (w *window) isFirst(e *machine.Event) (first bool) {
 		}
 	}
 	return first
+}
+
+// admitFailure reports whether a short hold's work failed and the window has room to list it, and
+// then takes that room. The limit per lock keeps one failing lock from hiding the others.
+func (w *window) admitFailure(e *machine.Event) bool {
+	name := e.Locks[0].Name
+	if e.Outcome == nil || e.Outcome.Succeeded || w.failures == maxFailures || w.failuresByLock[name] == maxFailuresPerLock {
+		return false
+	}
+	w.failures++
+	w.failuresByLock[name]++
+	return true
 }
 
 func (w *window) list(events ...*machine.Event) {
