@@ -14,6 +14,10 @@ import (
 // error also wraps the loss or ErrClosed, even if fn succeeded, because the work was not
 // protected throughout. It wraps ErrInDoubt if the lock was in doubt and the release did not resolve that.
 //
+// The release reports fn's Outcome: a success, or a failure with the error's type but not its text.
+// An exceeded deadline, a panic and runtime.Goexit are failures. It reports none after a cancellation,
+// a recall or a loss. SetOutcome takes precedence.
+//
 // Do waits up to two seconds for a server to acknowledge the release, even if ctx is done. After
 // that, the release continues in the background and does not count as an error.
 func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Context, l *Lock) error, opts ...AcquireOption) (err error) {
@@ -35,7 +39,7 @@ func (c *Client) Do(ctx context.Context, name string, fn func(ctx context.Contex
 			err = errors.Join(lost, err)
 		}
 	}()
-	return fn(working, l)
+	return l.runJob(ctx, working, fn)
 }
 
 // finish gives the lock back, and returns an error only if something else ended the hold first.

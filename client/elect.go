@@ -37,7 +37,7 @@ var ErrRecalled = errors.New("recalled")
 // Before returning, Elect waits up to two seconds for a server to acknowledge the
 // resignation, even if ctx is done. The program can therefore exit right afterward.
 //
-// The error comes from lead, Acquire or ctx.
+// The resignation reports lead's Outcome, as in Do. The error comes from lead, Acquire or ctx.
 func (c *Client) Elect(ctx context.Context, name, value string, lead func(ctx context.Context, l *Lock) error, opts ...AcquireOption) error {
 	opts = append(slices.Clip(opts), Value(value))
 	for ; ; opts = append(opts, HoldOption(func(o *acquireOptions) { o.replace = nil })) { // replace only once, or two candidates would replace each other forever
@@ -83,7 +83,7 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 		case <-leading.Done():
 		}
 	})
-	err = fn(leading, l)
+	err = l.runJob(ctx, leading, fn)
 	switch {
 	case ctx.Err() != nil && err == nil:
 		return false, ctx.Err()

@@ -27,6 +27,37 @@ func (l *Lock) SetOutcome(o Outcome) {
 	l.primary().outcome = o.proto()
 }
 
+// runJob calls fn with the context working, and records how it ended. ctx is the context of the caller of Do or Elect.
+func (l *Lock) runJob(ctx, working context.Context, fn func(context.Context, *Lock) error) (err error) {
+	err = errPanic // stays unless fn returns; recovering would change the panic's stack trace
+	defer func() { l.recordOutcome(jobOutcome(ctx, err)) }()
+	return fn(working, l)
+}
+
+// success is shared by all releases, and must not be modified.
+var success = &pb.Outcome{Succeeded: true}
+
+// jobOutcome returns the outcome of a function that returned err, or nil if it may have been canceled.
+func jobOutcome(ctx context.Context, err error) *pb.Outcome {
+	ended := ctx.Err()
+	switch {
+	case err == nil && ended == nil:
+		return success
+	case err == nil, ended == context.Canceled, errors.Is(err, context.Canceled):
+		return nil
+	}
+	return Outcome{Detail: errorType(err)}.proto()
+}
+
+// recordOutcome is SetOutcome, unless the caller has set one or the lock was recalled.
+func (l *Lock) recordOutcome(o *pb.Outcome) {
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
+	if l.outcome == nil && l.recall == nil {
+		l.outcome = o
+	}
+}
+
 // ReleaseWithOutcome is Release with an outcome.
 func (a Admin) ReleaseWithOutcome(ctx context.Context, name string, token fence.Token, o Outcome) error {
 	op := releaseOperation(0, name, token)
