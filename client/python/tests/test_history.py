@@ -2,7 +2,10 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import dataclasses
+import signal
+import sys
 import time
 from datetime import timedelta, timezone
 from typing import Any, Iterator, List, Optional, Tuple
@@ -199,6 +202,48 @@ def test_outcome(client: distlock.Client) -> None:
         lock.set_outcome(False, "\ud800" + "\u00e9" * 200)
         with pytest.raises(distlock.InvalidError, match="succeeded"):
             lock.set_outcome("failed")  # type: ignore[arg-type]
-    hold(client, "outcome")
+    client.lock("outcome").acquire().release()
     want = [distlock.Outcome(True, ""), distlock.Outcome(False, "?" + "\u00e9" * 127), None]
     assert [entry.outcome for entry in client.history("outcome").entries] == want
+
+
+def test_exit_is_an_outcome_unless_a_signal_handler_calls_it(client: distlock.Client) -> None:
+    """The conformance suite has the endings that all languages share."""
+    before = signal.signal(signal.SIGUSR1, lambda *_: sys.exit(0))
+    try:
+        for work in (sys.exit, lambda: sys.exit(0), lambda: sys.exit(3), lambda: signal.raise_signal(signal.SIGUSR1)):
+            with pytest.raises(SystemExit), client.lock("exit"):
+                work()
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    want = [distlock.Outcome(True, ""), distlock.Outcome(True, ""), distlock.Outcome(False, "SystemExit"), None]
+    assert [entry.outcome for entry in client.history("exit").entries] == want
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="older tasks do not count their cancellations")
+def test_outcomes_of_canceled_tasks(client: distlock.Client, endpoint: str) -> None:
+    async def fail() -> None:
+        raise ValueError("secret")
+
+    async def swallow() -> None:
+        asyncio.current_task().cancel()  # type: ignore[union-attr]
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    async def time_out() -> None:
+        async with asyncio.timeout(0):
+            await asyncio.Event().wait()
+
+    async def fail_in_group() -> None:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+
+    async def run(work: Any) -> None:
+        async with distlock.AsyncClient(endpoint, timeout=600) as own, own.lock("task"):
+            await work()
+
+    for work in (swallow, time_out, fail_in_group):
+        with contextlib.suppress(Exception):
+            asyncio.run(run(work))
+    want = [None, distlock.Outcome(False, "TimeoutError"), distlock.Outcome(False, "ExceptionGroup")]
+    assert [entry.outcome for entry in client.history("task").entries] == want

@@ -14,6 +14,7 @@ from .holds import Hold, Wanted, state_of
 from .leases import HoldState, LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
+from .outcomes import record_outcome
 from .proto import v1_pb2 as pb
 from .release import begin_work, discard, give_back, release, release_job, revoke
 from .thread import loop, run_async
@@ -79,6 +80,10 @@ class _Block:
         if self._task and not self.cancelled:
             self.cancelled = self._task.cancel()
 
+    def has_cancel_request(self) -> bool:
+        """Reports whether the task was canceled during the block. Before Python 3.11, that is unknown."""
+        return bool(getattr(self._task, "cancelling", lambda: 0)() > self._cancelling)
+
     def exit(self) -> bool:
         """Withdraws the block's cancellation, and reports whether that was the task's only one."""
         task, self._task = self._task, None
@@ -89,7 +94,7 @@ class _Block:
 
 
 class AsyncLockRequest:
-    """A request for locks. Call acquire(), or use it in an async with statement."""
+    """A request for locks. Call acquire(), or use it in an async with statement. See LockRequest for its outcome."""
 
     def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState] = None) -> None:
         self._core = core
@@ -129,6 +134,10 @@ class AsyncLockRequest:
 
     async def __aexit__(self, kind: Optional[Type[BaseException]], error: Optional[BaseException], trace: Optional[TracebackType]) -> None:
         block = self._blocks.end()
+        # A block that swallows its cancellation has not succeeded. An error counts regardless, because
+        # before Python 3.13 a TaskGroup whose task fails can leave a cancellation request behind.
+        if error is not None or not block.has_cancel_request():
+            record_outcome(block.held, error)
         held, only_cancellation = block.held, block.exit()
         lost = held.lost or (state_of(held).ended if block.cancelled else None)
         if kind is asyncio.CancelledError and only_cancellation:
@@ -240,6 +249,8 @@ class AsyncClient(BaseClient[AsyncLockRequest]):
             except asyncio.CancelledError as e:  # forward every cancellation, and keep the lock until lead exits
                 cancelled = e
                 leading.cancel()
+        if not (cancelled or leading.cancelled()):
+            record_outcome(lock, leading.exception())
         deposed = lock.deposed
         await run_async(give_back(self._core, state))
         if cancelled:

@@ -6,7 +6,7 @@ import inspect
 import signal
 import threading
 import traceback
-from typing import Any, Dict, Generic, Tuple, TypeVar
+from typing import Any, Dict, Generic, List, Tuple, TypeVar
 
 T = TypeVar("T")
 
@@ -54,6 +54,11 @@ def current_caller() -> object:
         return threading.get_ident()
 
 
+def signal_handler_codes() -> List[object]:
+    """Returns the code objects of the installed signal handlers."""
+    return [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
+
+
 def in_signal_handler() -> bool:
     """Reports whether the caller runs in a signal handler, which may have interrupted a with block.
 
@@ -62,7 +67,7 @@ def in_signal_handler() -> bool:
     Reading the callers' arguments would be faster, but before Python 3.13 it keeps their deleted variables alive.
     """
     frames = [frame for frame, _ in traceback.walk_stack(inspect.currentframe())][1:]
-    installed = [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
+    installed = signal_handler_codes()
     if any(frame.f_code in installed for frame in frames):
         return True
     return any(type(found) is tuple and len(found) == 2 and type(found[0]) is int for found in gc.get_referrers(*frames))

@@ -18,6 +18,7 @@ from .leases import HoldState, LeaseState
 from .locks import BaseClient, BaseLease, log_deposed
 from .metadata import set_metadata, set_value
 from .original import Distlock as Distlock, DistlockAsync as DistlockAsync  # the original Python tool's import path
+from .outcomes import record_outcome
 from .proto import v1_pb2 as pb
 from .release import begin_work, give_back, give_back_later, release, release_job, revoke
 from .thread import Job, loop, run
@@ -85,7 +86,11 @@ def _iterate(items: AsyncIterator[T]) -> Iterator[T]:
 
 
 class LockRequest:
-    """A request for locks. Call acquire(), or use it in a with statement."""
+    """A request for locks. Call acquire(), or use it in a with statement.
+
+    A with block reports a success, or a failure with the exception's type but not its text. It
+    reports neither after a cancellation, a recall or a loss.
+    """
 
     def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState] = None) -> None:
         self._core = core
@@ -122,6 +127,7 @@ class LockRequest:
         try:
             held = self._blocks.latest()
             self._blocks.forget(held)
+            record_outcome(held, error)
             held.release()
         except DistlockError:
             if error is None:
@@ -260,7 +266,7 @@ class Client(BaseClient[LockRequest]):
         lead must call lock.check() to confirm that it still leads, and should return when
         lock.recall is set, so that the lock can be handed over. If the lock was lost or recalled,
         elect ignores lead's result or exception and campaigns again. Otherwise it releases the lock
-        and returns lead's result.
+        and returns lead's result. The release reports lead's outcome, as a with block does.
 
         options are the arguments of lock, such as ttl or at_most. replace applies only to the first
         campaign, so that two candidates do not replace each other forever.
@@ -275,10 +281,14 @@ class Client(BaseClient[LockRequest]):
                     if not lock.deposed:
                         raise
                     log_deposed(lock, e)
+                record_outcome(lock, None)
                 deposed = lock.deposed
                 run(give_back(self._core, state_of(lock)))
-            except BaseException:  # from lead, or from a signal at any point
-                run(give_back(self._core, state_of(lock)))
+            except BaseException as e:  # from lead, or from a signal at any point
+                try:
+                    record_outcome(lock, e)
+                finally:
+                    run(give_back(self._core, state_of(lock)))
                 raise
             if not deposed:
                 return result
