@@ -79,10 +79,13 @@ export class Distlock implements AsyncDisposable {
     return acquire(() => this.#start(), { owner: this.#owner }, names, options);
   }
 
-  /** Runs work under a lock, and returns its result. It throws LostError if the lock was lost in the meantime. */
+  /**
+   * Runs work under a lock, and returns its result. It throws LostError if the lock was lost in the meantime.
+   * The release reports a success, or a failure with the error's type. It reports neither after a cancellation or a recall.
+   */
   async using<T>(names: string | readonly string[], options: AcquireOptions, work: Work<T>): Promise<T> {
     validate.callback("work", work);
-    return (await this.acquire(names, options)).run(work);
+    return (await this.acquire(names, options)).run(work, options?.signal);
   }
 
   /**

@@ -21,7 +21,7 @@ export async function elect<T>(campaign: () => Promise<Lock>, lead: Work<T>, war
     refresh();
     const deposed = (): boolean => lock.recalled.aborted || !(lock.signal.reason instanceof ReleasedError);
     try {
-      const result = await lock.run(lead, term.signal);
+      const result = await lock.run(lead, cancel, term.signal);
       if (!deposed()) return result;
     } catch (error) {
       if (!deposed() && !lock.isLoss(error)) throw error;

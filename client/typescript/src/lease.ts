@@ -29,7 +29,7 @@ export class Lease implements AsyncDisposable {
   /** Runs work with locks under this lease. See Distlock.using. */
   async using<T>(names: string | readonly string[], options: HoldOptions, work: Work<T>): Promise<T> {
     validate.callback("work", work);
-    return (await this.acquire(names, options)).run(work);
+    return (await this.acquire(names, options)).run(work, options?.signal);
   }
 
   /** Ends the lease and releases its locks, without lock-delay. It throws LostError if the lease was lost. */

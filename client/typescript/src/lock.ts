@@ -4,6 +4,7 @@ import type { Pass, PassHolder } from "./guards/pass.js";
 import type { Outcome, Recall } from "./info.js";
 import type { Grant } from "./messages.js";
 import type { ReleaseOptions } from "./options.js";
+import { outcomeOfError, outcomeOfReturn } from "./outcome.js";
 import { causedBy } from "./signal.js";
 import type { Tenure } from "./tenure.js";
 import * as validate from "./validate.js";
@@ -95,7 +96,10 @@ export class Lock implements PassHolder, AsyncDisposable {
     await this.#updateMetadata(validate.metadata(metadata), false);
   }
 
-  /** Sets the outcome that the release will report to the history and the metrics. A loss or `close` reports none. */
+  /**
+   * Sets the outcome that the release will report to the history and the metrics. A loss or `close` reports none.
+   * It takes precedence over the outcome that `using` or `elect` reports. `await using` reports none by itself.
+   */
   setOutcome(outcome: Outcome): void {
     this.#tenure.outcome = validate.outcome(outcome);
   }
@@ -116,17 +120,17 @@ export class Lock implements PassHolder, AsyncDisposable {
   }
 
   /** @internal Runs work, and then disposes of the lock. A loss takes precedence over an error from the work. */
-  async run<T>(work: Work<T>, signal = this.signal): Promise<T> {
+  async run<T>(work: Work<T>, cancel?: AbortSignal, signal = this.signal): Promise<T> {
     let result: T;
     try {
       this.check();
       result = await this.#tenure.thread.work(this.#tenure.handle.id, () => work(signal, this));
     } catch (error) {
-      const loss = await this.#finish();
+      const loss = await this.#finish(outcomeOfError(error, cancel));
       if (loss && !causedBy(error, this.signal) && !this.isLoss(error)) loss.suppressed = error;
       throw loss ?? error;
     }
-    const loss = await this.#finish();
+    const loss = await this.#finish(outcomeOfReturn(cancel));
     if (loss) throw loss;
     return result;
   }
@@ -137,7 +141,8 @@ export class Lock implements PassHolder, AsyncDisposable {
   }
 
   /** Disposes of the lock, and returns its loss, even if the work has already tried to release it. */
-  async #finish(): Promise<LostError | undefined> {
+  async #finish(outcome?: Outcome): Promise<LostError | undefined> {
+    if (outcome && !this.recall) this.#tenure.outcome ??= outcome;
     const ended = await this.#tenure.dispose().then(() => this.#tenure.ended, (error: unknown) => error);
     return ended instanceof LostError ? ended : undefined;
   }

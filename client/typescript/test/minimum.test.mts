@@ -5,6 +5,7 @@ import http from "node:http";
 import { text } from "node:stream/consumers";
 import * as file from "node:test";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { aborted, connect, listen, serve } from "./helpers.mjs";
 
 const server = await serve(file);
@@ -134,3 +135,22 @@ for (const isOlder of [false, true]) {
     assert.deepEqual([outcomes, (await other.get(name)).holderCount], [isOlder ? [cut, undefined] : [cut], 0]);
   });
 }
+
+// The conformance suite has the endings that all languages share.
+test("using tells a deadline from a cancellation, and sends only an error's type", async (t) => {
+  const outcomes: unknown[] = [];
+  const client = connect(t, await intercept(t, (path, { outcome }, forward) => (path === "locks/release" && outcomes.push(outcome), forward())));
+  const timeout = new DOMException("secret", "TimeoutError");
+  const jobs: [(cancel: AbortController) => unknown, unknown][] = [
+    [() => sleep(60_000, 0, { signal: AbortSignal.abort(timeout) }), { succeeded: false, detail: "TimeoutError" }],
+    [() => Promise.reject("secret"), { succeeded: false, detail: "string" }],
+    [(cancel) => cancel.abort(timeout), { succeeded: true, detail: "" }], // it limited only the wait
+    [(cancel) => cancel.abort(), undefined],
+    [(cancel) => (cancel.abort(new Error("shutting down")), cancel.signal.throwIfAborted()), undefined],
+  ];
+  for (const [job] of jobs) {
+    const cancel = new AbortController();
+    await client.using("job", { ttl: "1h", signal: cancel.signal }, () => job(cancel)).catch(() => undefined);
+  }
+  assert.deepEqual(outcomes, jobs.map(([, want]) => want));
+});

@@ -1,0 +1,34 @@
+// Derives the outcome of a function from how it ended. A cancellation has none, and an exceeded deadline is a failure.
+
+import { types } from "node:util";
+import type { Outcome } from "./info.js";
+import { causedBy } from "./signal.js";
+import * as validate from "./validate.js";
+
+/** Returns the outcome of a function that returned. It may have swallowed a cancellation by the caller's signal. */
+export function outcomeOfReturn(cancel?: AbortSignal): Outcome | undefined {
+  return cancel?.aborted && !isNamed(cancel.reason, "TimeoutError") ? undefined : { succeeded: true, detail: "" };
+}
+
+/** Returns the outcome of a function that threw. It omits the error's message, which may contain secrets. */
+export function outcomeOfError(error: unknown, cancel?: AbortSignal): Outcome | undefined {
+  const isAbort = isNamed(error, "AbortError");
+  const isTimeout = isNamed(isAbort ? (error as Error).cause : error, "TimeoutError"); // Node.js wraps a signal's reason
+  if (isTimeout) return { succeeded: false, detail: "TimeoutError" };
+  if (isAbort || (cancel && causedBy(error, cancel))) return undefined;
+  return validate.outcome({ succeeded: false, detail: errorType(error) });
+}
+
+function errorType(error: unknown): string {
+  if (!isError(error)) return typeof error;
+  const names: unknown[] = [error.name, error.constructor?.name]; // many subclasses inherit the name "Error"
+  return names.find((name): name is string => typeof name === "string" && name !== "" && name !== "Error") ?? "Error";
+}
+
+function isNamed(error: unknown, name: string): boolean {
+  return isError(error) && error.name === name;
+}
+
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value); // the latter finds errors of another realm, as under Jest
+}
