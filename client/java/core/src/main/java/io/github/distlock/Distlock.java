@@ -77,6 +77,7 @@ public final class Distlock implements Locker, AutoCloseable {
      * Campaigns for a lock, and runs the leader on a new thread. A loss or recall interrupts that thread, and the campaign resumes once
      * the leader has returned. If it returns on its own, this method resigns and returns. An interrupt of the calling thread also stops
      * the leader, and then resigns. So does closing the client, after which this method throws with the reason {@code CLOSED}.
+     * The release reports the leader's outcome, as {@link Hold#recordOutcome} describes.
      *
      * @throws ExecutionException if the leader threw an exception before it was deposed
      */

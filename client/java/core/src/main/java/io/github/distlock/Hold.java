@@ -3,6 +3,7 @@ package io.github.distlock;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
@@ -20,6 +21,7 @@ public final class Hold implements AutoCloseable {
     private final Lock updating = new ReentrantLock(true);
     private long metadataRevision;
     private boolean releaseCalled;
+    private boolean setOutcomeCalled;
 
     Hold(Session session, HoldState state, Json grant) {
         this.session = session;
@@ -136,6 +138,35 @@ public final class Hold implements AutoCloseable {
         Map<String, Object> outcome = Map.of("succeeded", succeeded, "detail", Arguments.detail(detail));
         synchronized (session) {
             state.outcome = outcome;
+            setOutcomeCalled = true;
+        }
+    }
+
+    /** Runs a job on this thread, and passes its result to {@link #recordOutcome}. It rethrows what the job throws, and does not release the lock. */
+    public <E extends Throwable> void runJob(Job<E> job) throws E {
+        try {
+            job.run();
+        } catch (Throwable failure) {
+            recordOutcome(failure);
+            throw failure;
+        }
+        recordOutcome(null);
+    }
+
+    /**
+     * Makes the release report a success, or a failure with the exception's class but not its message. It reports neither after an
+     * interrupt, a cancellation, a recall or a loss. The last call counts, and {@link #setOutcome} takes precedence.
+     *
+     * @param failure what the work threw, or null if it returned
+     */
+    public void recordOutcome(@Nullable Throwable failure) {
+        boolean wrapsCancellation = failure != null && isCancellation(failure.getCause());
+        boolean canceled = Thread.currentThread().isInterrupted() || isCancellation(failure) || wrapsCancellation;
+        Map<String, Object> outcome = Map.of("succeeded", failure == null, "detail", failure == null ? "" : Arguments.detail(failure.getClass().getName()));
+        synchronized (session) {
+            if (!setOutcomeCalled) {
+                state.outcome = canceled || state.recall != null || state.reported != null ? null : outcome;
+            }
         }
     }
 
@@ -253,6 +284,10 @@ public final class Hold implements AutoCloseable {
             throw new IllegalArgumentException("name must be one of " + names() + "; got \"" + name + "\"");
         }
         return locks.get(index);
+    }
+
+    private static boolean isCancellation(@Nullable Throwable failure) {
+        return failure instanceof InterruptedException || failure instanceof CancellationException;
     }
 
     private static void throwIfPresent(@Nullable DistlockException failure) {

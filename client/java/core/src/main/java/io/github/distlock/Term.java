@@ -34,6 +34,9 @@ final class Term {
                 thread.interrupt();
                 finished.join();
             }
+            if (!interrupted) {
+                hold.recordOutcome(failure);
+            }
             deposed = resign() || hold.wasDeposed();
             if (deposed || interrupted) {
                 logUnexpectedFailure();

@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.distlock.testing.HttpProxy;
@@ -9,6 +10,7 @@ import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 
@@ -33,6 +35,23 @@ class SetOutcomeTest {
         assertEquals(1, proxy.bodies("release").size());
         Object outcome = ConformanceProgram.parse(proxy.bodies("release").get(0)).get("outcome");
         assertEquals(Map.of("succeeded", false, "detail", "x" + "\u00e9".repeat(127)), outcome);
+    }
+
+    @Test
+    void interruptedWorkReportsNoOutcome() throws Exception {
+        try (Hold hold = client.acquire("swallowed", LONG)) {
+            hold.runJob(() -> Thread.currentThread().interrupt());
+        }
+        assertTrue(Thread.interrupted());
+        try (Hold hold = client.acquire("wrapped", LONG)) {
+            hold.recordOutcome(new IllegalStateException(new InterruptedException()));
+        }
+        Thread caller = Thread.currentThread();
+        assertThrows(InterruptedException.class, () -> client.elect("leader", LONG, hold -> {
+            caller.interrupt();
+            assertThrows(InterruptedException.class, new CountDownLatch(1)::await);
+        }));
+        assertFalse(proxy.bodies("release").toString().contains("outcome"), proxy.bodies("release").toString());
     }
 
     @Test

@@ -15,6 +15,9 @@ import net.javacrumbs.shedlock.support.LockException;
  * A ShedLock provider. It renews each lock while its task runs, so the lock of a crashed node ends after one TTL, however long
  * {@code lockAtMostFor} is. {@code lockAtLeastFor} is the server's minimum hold time, which outlives a crash. A running
  * task keeps its lock when the client is closed.
+ *
+ * <p>ShedLock does not tell a provider whether a task threw. To report that, run the task's work in {@code currentHold().runJob}.
+ * A task that exceeds {@code lockAtMostFor} is reported as a failure.
  */
 public final class DistlockProvider implements ExtensibleLockProvider {
     private final Locker locker;

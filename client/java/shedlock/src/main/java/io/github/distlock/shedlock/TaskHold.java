@@ -4,6 +4,7 @@ import io.github.distlock.Hold;
 import io.github.distlock.LockLostException;
 import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
@@ -53,6 +54,7 @@ final class TaskHold {
     /** Logs after the release, because a logger may block. */
     void releaseOverdue() {
         overdue = true;
+        hold.recordOutcome(new TimeoutException());
         release();
         LOG.log(System.Logger.Level.WARNING, "released " + hold + ": its task has run for longer than lockAtMostFor");
     }

@@ -10,6 +10,7 @@ import io.github.distlock.Distlock;
 import io.github.distlock.Hold;
 import io.github.distlock.LockLostException;
 import io.github.distlock.LockOptions;
+import io.github.distlock.testing.HttpProxy;
 import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.time.Duration;
@@ -51,6 +52,15 @@ class RunningTaskTest {
             assertSame(outer, DistlockProvider.currentHold());
         });
         assertThrows(IllegalStateException.class, DistlockProvider::currentHold);
+    }
+
+    @Test
+    void overdueTaskIsReportedAsAFailure() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var proxied = Distlock.builder(proxy.url()).build()) {
+            new DistlockProvider(proxied).lock(task("hung", Duration.ofMillis(100))).orElseThrow();
+            other.acquire("shedlock/hung").close();
+            assertTrue(proxy.bodies("release").get(0).contains("TimeoutException"), proxy.bodies("release").get(0));
+        }
     }
 
     @Test

@@ -14,6 +14,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.util.ClassUtils;
 
 /** Creates a ShedLock provider and a lock registry for the client, each if its library is present and the application has none of its own. */
 @AutoConfiguration(after = DistlockAutoConfiguration.class)
@@ -46,6 +47,9 @@ public final class DistlockAdaptersAutoConfiguration {
         @Bean
         @ConditionalOnMissingBean(LockRegistry.class)
         DistlockRegistry distlockLockRegistry(Distlock client, Environment environment) {
+            if (ClassUtils.isPresent("org.springframework.integration.util.CheckedCallable", LockRegistry.class.getClassLoader())) {
+                return new ReportingRegistry(client, "spring/", options(environment));
+            }
             return new DistlockRegistry(client, "spring/", options(environment));
         }
     }

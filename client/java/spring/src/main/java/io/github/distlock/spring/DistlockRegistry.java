@@ -11,7 +11,7 @@ import org.springframework.integration.support.locks.LockRegistry;
  * nothing to expire. Threads of one process queue at the server, like those of different processes. A thread keeps its lock
  * when the client is closed, until it unlocks it.
  */
-public final class DistlockRegistry implements LockRegistry<RegistryLock> {
+public sealed class DistlockRegistry implements LockRegistry<RegistryLock> permits ReportingRegistry {
     private final Locker locker;
     private final String prefix;
     private final LockOptions options;

@@ -91,6 +91,12 @@ public final class RegistryLock implements Lock {
         throw new UnsupportedOperationException("distributed locks have no conditions");
     }
 
+    /** Returns the current thread's hold, or null unless the thread has entered it exactly once. */
+    @Nullable Hold outermostHold() {
+        Entries mine = entries.get(owner());
+        return mine != null && mine.depth == 1 ? mine.hold : null;
+    }
+
     private boolean enter(Duration wait) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();

@@ -1,0 +1,40 @@
+package io.github.distlock.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import io.github.distlock.Distlock;
+import io.github.distlock.testing.HttpProxy;
+import io.github.distlock.testing.TestServer;
+import java.io.IOException;
+import java.time.Duration;
+import org.junit.jupiter.api.Test;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.integration.util.CheckedRunnable;
+
+class ReportingRegistryTest {
+    @Test
+    void executeLockedReportsTheOutermostWork() throws IOException {
+        CheckedRunnable<IOException> failing = () -> {
+            throw new IOException("secret");
+        };
+        try (var server = new TestServer(); var proxy = new HttpProxy(server); var client = Distlock.builder(proxy.url()).build()) {
+            var runner = new ApplicationContextRunner().withConfiguration(AutoConfigurations.of(DistlockAdaptersAutoConfiguration.class));
+            runner.withBean(Distlock.class, () -> client).run(context -> {
+                DistlockRegistry registry = context.getBean(DistlockRegistry.class);
+                assertThrows(IOException.class, () -> registry.executeLocked("job", failing));
+                assertThrows(IOException.class, () -> registry.executeLocked("job", Duration.ofDays(1), failing));
+                registry.executeLocked("job", () -> assertThrows(IOException.class, () -> registry.executeLocked("job", failing)));
+                RegistryLock lock = registry.obtain("job");
+                lock.lock();
+                assertThat(registry.executeLocked("job", Duration.ofDays(1), () -> "result")).isEqualTo("result");
+                lock.unlock();
+            });
+            var releases = proxy.bodies("release");
+            assertThat(releases.subList(0, 2)).allSatisfy(body -> assertThat(body).contains("\"java.io.IOException\"").doesNotContain("secret"));
+            assertThat(releases.get(2)).contains("\"succeeded\":true");
+            assertThat(releases.get(3)).doesNotContain("outcome");
+        }
+    }
+}
