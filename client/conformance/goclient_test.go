@@ -184,6 +184,8 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 			<-ctx.Done()
 			return nil
 		}, client.TTL(seconds(c.TTL)))
+	case "work", "lead":
+		return nil, p.runJob(ctx, c)
 	case "cancel":
 		cancel()
 		return nil, nil
@@ -205,6 +207,38 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 		return nil, errUnknown
 	}
 	return useLock(ctx, lock, c)
+}
+
+// JobError is the error of a job that fails.
+type JobError struct{}
+
+func (JobError) Error() string { return "secret" }
+
+// runJob runs a job that ends in the way that c.Value names.
+func (p *goProgram) runJob(ctx context.Context, c command) (err error) {
+	job := func(_ context.Context, lock *client.Lock) error {
+		switch c.Value {
+		case "own":
+			lock.SetOutcome(client.Outcome{Succeeded: true, Detail: "own"})
+			return JobError{}
+		case "error":
+			return JobError{}
+		case "abort":
+			return context.Canceled
+		case "recall":
+			<-lock.Recalled()
+		}
+		return nil
+	}
+	if c.Do == "lead" {
+		err = p.client.Elect(ctx, c.Name, "", job)
+	} else {
+		err = p.client.Do(ctx, c.Name, job)
+	}
+	if errors.Is(err, JobError{}) || errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return err
 }
 
 // useLock executes a command for a lock that the program has acquired.

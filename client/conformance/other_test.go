@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,6 +25,8 @@ type otherClient struct {
 	locks  pb.LockServiceClient
 	leases pb.LeaseServiceClient
 	group  sync.WaitGroup
+
+	revision atomic.Uint64 // of the latest get
 }
 
 func newOtherClient(t testing.TB, conn *grpc.ClientConn) *otherClient {
@@ -64,12 +67,16 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 	if do == "revoke" && name == "" {
 		return answer{}, o.revokeAll()
 	}
+	if do == "outcome" {
+		return o.outcome(name)
+	}
 	resp, err := o.locks.Get(o.ctx, &pb.GetRequest{Name: name})
 	if err != nil {
 		return nil, err
 	}
 	lock := resp.GetLock()
 	if do == "get" {
+		o.revision.Store(resp.GetRevision())
 		a := answer{"holders": float64(lock.GetHolderCount()), "waiters": float64(lock.GetWaiterCount()), "delay": lock.GetDelayRemaining().AsDuration().Seconds()}
 		for _, h := range lock.GetHolders() {
 			a["owner"], a["value"] = h.GetOwner(), h.GetMetadata()["value"]
@@ -100,6 +107,32 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 		err = fmt.Errorf("other %s: no such command", do)
 	}
 	return answer{}, err
+}
+
+// outcome returns the outcome of the first hold on a lock that ends after the latest get. The type is the
+// detail without a package or an outer class.
+func (o *otherClient) outcome(name string) (answer, error) {
+	ctx, cancel := context.WithCancel(o.ctx)
+	defer cancel()
+	events, err := o.locks.Watch(ctx, &pb.WatchRequest{Prefix: name, FromRevision: o.revision.Load() + 1})
+	for err == nil {
+		var resp *pb.WatchResponse
+		resp, err = events.Recv()
+		i := slices.IndexFunc(resp.GetEvents(), func(e *pb.Event) bool { return e.GetKind() == pb.Event_KIND_ENDED })
+		if i < 0 {
+			continue
+		}
+		outcome := resp.GetEvents()[i].GetOutcome()
+		detail := outcome.GetDetail()
+		a := answer{"outcome": "failed", "type": detail[strings.LastIndexAny(detail, ".$")+1:]}
+		if outcome == nil {
+			a["outcome"] = "none"
+		} else if outcome.GetSucceeded() {
+			a["outcome"] = "succeeded"
+		}
+		return a, nil
+	}
+	return nil, err
 }
 
 // listedLosses is how many losses a renewal lists.

@@ -2,6 +2,7 @@
 [--unary] ENDPOINT.
 """
 
+import contextlib
 import json
 import os
 import sys
@@ -24,6 +25,20 @@ ERROR_NAMES = {
     distlock.ClosedError: "closed",
     distlock.UnavailableError: "unavailable",
 }
+
+
+class JobError(Exception):
+    """The error of a job that fails."""
+
+
+def end_job(lock: distlock.Hold, ending: str, cancellation: BaseException) -> None:
+    """Ends a job in the way that a work or lead command names."""
+    if ending == "own":
+        lock.set_outcome(True, "own")
+    if ending in ("own", "error"):
+        raise JobError("secret")
+    if ending == "abort":
+        raise cancellation
 
 
 class Program:
@@ -67,6 +82,10 @@ class Program:
         if what == "elect":
             self.client.elect(name, "", self.lead, ttl=command["ttl"])
             return {}
+        if what in ("work", "lead"):
+            with contextlib.suppress(JobError, KeyboardInterrupt):
+                self.run_job(what, name, command["value"])
+            return {}
         if what == "close":
             self.client.close()
             return {}
@@ -90,6 +109,17 @@ class Program:
             self.lost[name].wait()
         lock.check()
         return state(lock)
+
+    def run_job(self, scope: str, name: str, ending: str) -> None:
+        def job(lock: distlock.HeldLock) -> None:
+            if ending == "recall":
+                self.lead(lock)
+            end_job(lock, ending, KeyboardInterrupt())
+
+        if scope == "lead":
+            return self.client.elect(name, "", job)
+        with self.client.lock(name) as lock:
+            job(lock)
 
     def lead(self, lock: distlock.HeldLock) -> None:
         while not (lock.lost or lock.recall):

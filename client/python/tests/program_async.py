@@ -1,13 +1,14 @@
 """The conformance program for the asyncio client (see client/conformance)."""
 
 import asyncio
+import contextlib
 import json
 import sys
 import time
 from typing import Dict, Set
 
 import distlock
-from program import Answer, failure, jump, options, respond, state
+from program import Answer, JobError, end_job, failure, jump, options, respond, state
 
 
 class Program:
@@ -32,6 +33,17 @@ class Program:
             .lock(command["name"], wait=command.get("wait"), on_lost=lambda _: loop.call_soon_threadsafe(lost.set), **options(command))
             .acquire()
         )
+
+    async def run_job(self, scope: str, name: str, ending: str) -> None:
+        async def job(lock: distlock.AsyncHeldLock) -> None:
+            while ending == "recall" and not lock.deposed:
+                await asyncio.sleep(0.01)
+            end_job(lock, ending, asyncio.CancelledError())
+
+        if scope == "lead":
+            return await self.client.elect(name, "", job)
+        async with self.client.lock(name) as lock:
+            await job(lock)
 
     async def do(self, command: Answer) -> Answer:
         name = command.get("name", "")
@@ -69,6 +81,10 @@ class Program:
             return {}
         if what == "elect":
             await self.client.elect(name, "", lambda _: asyncio.sleep(3600), ttl=command["ttl"])
+            return {}
+        if what in ("work", "lead"):
+            with contextlib.suppress(JobError, asyncio.CancelledError):
+                await self.run_job(what, name, command["value"])
             return {}
         if what == "close":
             await self.client.close()

@@ -83,6 +83,22 @@ async function aborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
+class JobError extends Error {}
+
+/** Runs a job that ends in the way that the command's value names. */
+async function runJob(client: Distlock, { do: scope, name, value }: Command): Promise<void> {
+  const cancellation: unknown = AbortSignal.abort().reason;
+  const job = async (_: AbortSignal, lock: Lock): Promise<void> => {
+    if (value === "recall") await aborted(lock.recalled);
+    if (value === "own") lock.setOutcome({ succeeded: true, detail: "own" });
+    if (value === "own" || value === "error") throw new JobError("secret");
+    if (value === "abort") throw cancellation;
+  };
+  await (scope === "lead" ? client.elect(name, {}, job) : client.using(name, {}, job)).catch((error: unknown) => {
+    if (!(error instanceof JobError) && error !== cancellation) throw error;
+  });
+}
+
 /** Advances the clocks that a suspension advances. */
 async function jump(client: Distlock, by: number): Promise<void> {
   const [wall, uptime] = [Date.now, os.uptime];
@@ -109,6 +125,9 @@ async function execute(command: Command): Promise<object | void> {
       return { warned: warned.has(name) };
     case "elect":
       return client.elect(name, { ttl }, aborted);
+    case "work":
+    case "lead":
+      return runJob(client, command);
     case "grant":
       return void leases.set(name, await client.lease({ ttl }));
     case "revoke":

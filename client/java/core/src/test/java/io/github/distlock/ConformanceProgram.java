@@ -108,6 +108,7 @@ final class ConformanceProgram implements AutoCloseable {
             case "ready" -> client.holders("ready");
             case "cancel" -> acquiring.get(name).interrupt();
             case "elect" -> client.elect(name, options(command), hold -> new CountDownLatch(1).await());
+            case "work", "lead" -> runJob(command);
             case "grant" -> leases.put(name, client.lease(seconds(command, "ttl")));
             case "revoke" -> leases.get(name).close();
             case "close" -> client.close();
@@ -130,6 +131,45 @@ final class ConformanceProgram implements AutoCloseable {
             }
         }
         return Map.of();
+    }
+
+    private static final class JobError extends RuntimeException {
+        private static final long serialVersionUID = 1;
+
+        JobError() {
+            super("secret");
+        }
+    }
+
+    private void runJob(JsonObject command) throws InterruptedException, ExecutionException {
+        String name = command.getString("name");
+        String ending = command.getString("value");
+        try {
+            if (command.getString("do").equals("lead")) {
+                client.elect(name, LockOptions.defaults(), hold -> endJob(hold, ending));
+                return;
+            }
+            try (Hold hold = client.acquire(name)) {
+                hold.runJob(() -> endJob(hold, ending));
+            }
+        } catch (JobError | InterruptedException | ExecutionException e) {
+            if (ending.equals("success") || ending.equals("recall")) {
+                throw e;
+            }
+        }
+    }
+
+    private static void endJob(Hold hold, String ending) throws InterruptedException {
+        switch (ending) {
+            case "own" -> {
+                hold.setOutcome(true, "own");
+                throw new JobError();
+            }
+            case "error" -> throw new JobError();
+            case "abort" -> throw new InterruptedException();
+            case "recall" -> hold.recalled().join();
+            default -> { }
+        }
     }
 
     private static Map<String, Object> use(Hold hold, JsonObject command) throws InterruptedException, ExecutionException {
