@@ -43,6 +43,12 @@ test("the tarball works with import, require, a bundler and the manual's first e
   writeFileSync(join(project, "example.mjs"), example.replace("http://localhost:50080", server.url).replace("localhost:8080", `127.0.0.1:${await listen(t, resource)}`));
   await run(process.execPath, ["example.mjs"], { cwd: project });
   assert.deepEqual([live, (await client.get("orders/42")).holderCount], [[true], 0]);
+  for (const [number, name] of [[2, "nightly"], [3, "cleanup"]]) {
+    const job = readFileSync(join(packageDir, `build/out/build/examples/${number}.mjs`), "utf8");
+    writeFileSync(join(project, "job.mjs"), job.replace("http://localhost:50080", server.url));
+    await run(process.execPath, ["job.mjs"], { cwd: project });
+    assert.equal(readFileSync(join(project, `${name}.txt`), "utf8"), "done\n");
+  }
 
   const bundles = { "bundle.mjs": "esm", "bundle.cjs": "cjs" } as const;
   for (const [outfile, format] of Object.entries(bundles)) {

@@ -154,7 +154,7 @@ func TestJavaManual(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	for _, want := range []string{"slots [0]", "leading", "report", "locked"} {
+	for _, want := range []string{"slots [0]", "nightly job", "leading", "report", "locked"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("the examples printed %q, want %q", out, want)
 		}

@@ -281,3 +281,14 @@ func TestClientPageGuardsItsWrite(t *testing.T) {
 	stale.await("rejected: .* is stale")
 	stale.exits(1)
 }
+
+func TestClientPageRunsItsJobOnce(t *testing.T) {
+	t.Parallel()
+	dir, run := buildProgram(t, documented(t, "docs/client.md", "go", "func nightly"))
+	run().exits(0)
+	check(t, os.Remove(filepath.Join(dir, "nightly.txt")))
+	run().exits(0)
+	if _, err := os.Stat(filepath.Join(dir, "nightly.txt")); err == nil {
+		t.Error("the job ran again within its minimum hold time")
+	}
+}

@@ -1,5 +1,6 @@
 package example;
 
+import io.github.distlock.Hold;
 import io.github.distlock.JdbcGuard;
 import io.github.distlock.Pass;
 import io.github.distlock.StalePassException;
@@ -30,16 +31,20 @@ public class Report {
 
     @Scheduled(fixedDelayString = "PT1S")
     @SchedulerLock(name = "report")
-    public void run() throws SQLException, InterruptedException {
-        Pass pass = DistlockProvider.currentHold().pass();
+    public void run() throws Exception {
+        Hold hold = DistlockProvider.currentHold();
         try {
-            for (int page = 1; page <= PAGES; page++) {
-                Thread.sleep(1000); // stands for the work
-                save(pass, page);
-                LOG.info("token {} saved page {}", pass.token(), page);
-            }
+            hold.runJob(() -> write(hold.pass())); // reports a failure, which ShedLock would hide from distlock
         } catch (StalePassException e) {
             LOG.warn("another run has taken over: {}", e.getMessage());
+        }
+    }
+
+    private void write(Pass pass) throws SQLException, InterruptedException {
+        for (int page = 1; page <= PAGES; page++) {
+            Thread.sleep(1000); // stands for the work
+            save(pass, page);
+            LOG.info("token {} saved page {}", pass.token(), page);
         }
     }
 
