@@ -15,13 +15,14 @@ import (
 
 // The conformance suite has the endings that all languages share.
 func TestDoReportsOutcome(t *testing.T) {
+	exceeded := &client.Outcome{Detail: "context deadline exceeded"}
 	for name, test := range map[string]struct {
 		work func(ctx context.Context, cancel func()) error
 		want *client.Outcome
 	}{
 		"panic":                    {func(context.Context, func()) error { panic("secret") }, &client.Outcome{Detail: "panic"}},
 		"Goexit":                   {func(context.Context, func()) error { runtime.Goexit(); return nil }, &client.Outcome{Detail: "panic"}},
-		"deadline":                 {func(ctx context.Context, _ func()) error { <-ctx.Done(); return ctx.Err() }, &client.Outcome{Detail: "context deadline exceeded"}},
+		"deadline":                 {func(ctx context.Context, _ func()) error { <-ctx.Done(); return ctx.Err() }, exceeded},
 		"swallowed deadline":       {func(ctx context.Context, _ func()) error { <-ctx.Done(); return nil }, nil},
 		"swallowed cancellation":   {func(_ context.Context, cancel func()) error { cancel(); return nil }, nil},
 		"error after cancellation": {func(_ context.Context, cancel func()) error { cancel(); return errors.New("killed") }, nil},
