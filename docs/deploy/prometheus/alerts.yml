@@ -230,7 +230,7 @@ groups:
           description: No lock of this group has been released cleanly in that time. The job has not started, is still running, or lost its lock.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobnotrun
 
-      # This needs outcomes, which distlock run reports. The last clause leaves a job that does not run to the alert above.
+      # This needs outcomes, which distlock run and the clients report. The last clause leaves a job that does not run to the alert above.
       - alert: DistlockJobFails
         expr: |
           time() - max by (job, group) (max_over_time(distlock_group_last_success_timestamp_seconds{group!="other"}[2d])) > 26 * 3600
