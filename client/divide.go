@@ -30,6 +30,10 @@ func (c *Client) Divide(
 ) error {
 	o := divideOptions{ttl: DefaultTTL, refresh: 5 * time.Second}
 	o.onError = func(item string, err error) {
+		if item == "" {
+			slog.Warn("distlock: failed to read a group or its list of items", "group", group, "error", err)
+			return
+		}
 		slog.Warn("distlock: an item failed", "group", group, "item", item, "error", err)
 	}
 	for _, opt := range opts {

@@ -32,7 +32,10 @@ def checked_settings(
     """Validates the arguments of divide."""
 
     def log(item: str, error: BaseException) -> None:
-        logging.getLogger("distlock").warning("item %r of group %r failed", item, group, exc_info=error)
+        if item:
+            logging.getLogger("distlock").warning("item %r of group %r failed", item, group, exc_info=error)
+        else:
+            logging.getLogger("distlock").warning("failed to read group %r or its list of items", group, exc_info=error)
 
     if not validate.string("group", group) or "/items/" in group + "/":
         raise validate.invalid("group", f'must be a name without "/items/"; got {group!r}')
