@@ -152,6 +152,9 @@ func (c *Client) HistoryPages(ctx context.Context, name string, opts ...HistoryO
 	if o.isPrefix {
 		req.Name, req.Prefix = "", name
 	}
+	if o.failed {
+		req.Filter = pb.HistoryFilter_HISTORY_FILTER_FAILED
+	}
 	if !o.since.IsZero() {
 		req.Since = timestamppb.New(o.since)
 	}
@@ -191,6 +194,9 @@ func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEn
 			resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.History, req)
 			if err != nil && toError(err).Code == codes.Unimplemented {
 				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
+			}
+			if err == nil && resp.GetFilter() != req.GetFilter() {
+				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to list failed locks; upgrade it"}
 			}
 			if err != nil {
 				yield(History{}, err)

@@ -245,6 +245,7 @@ type historyOptions struct {
 	since, until time.Time
 	maxEntries   int
 	isPrefix     bool
+	failed       bool
 }
 
 type historyOption func(*historyOptions)
@@ -260,6 +261,11 @@ func Until(t time.Time) HistoryOption { return historyOption(func(o *historyOpti
 // AsPrefix selects all locks whose names begin with the given name, which may then be empty.
 // MaxEntries then cuts the result after exactly n entries, and History.NextName reports the cut.
 func AsPrefix() HistoryOption { return historyOption(func(o *historyOptions) { o.isPrefix = true }) }
+
+// Failed selects the last failed or lost hold of each lock that has not recovered. A lock recovers
+// from a failed outcome with the next success, and from a lost hold with the next grant. History.Since
+// is then the time from which the result is complete. Failed cannot be combined with Until.
+func Failed() HistoryOption { return historyOption(func(o *historyOptions) { o.failed = true }) }
 
 // MaxEntries cuts the result after its oldest n entries; 0 means no limit. History.NextSince
 // reports the cut. So that a caller can always continue, the result includes every entry that was

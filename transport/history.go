@@ -60,7 +60,9 @@ func (s *lockService) History(ctx context.Context, r *pb.HistoryRequest) (*pb.Hi
 		return nil, err
 	}
 	yieldToOthers(ctx)
-	return historyResponse(page, s.cfg.Node().ID), nil
+	out := historyResponse(page, s.cfg.Node().ID)
+	out.Filter = r.GetFilter()
+	return out, nil
 }
 
 func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
@@ -68,8 +70,8 @@ func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
 	since, sinceErr := stamp("since", r.GetSince(), 0)
 	until, untilErr := stamp("until", r.GetUntil(), math.MaxInt64)
 	at, atErr := stamp("at", r.GetAt(), 0)
-	q := history.Query{Name: r.GetName(), Prefix: r.GetPrefix(), Since: since, Until: until, Limit: size}
-	switch err := cmp.Or(pageErr, sinceErr, untilErr, atErr); {
+	q := history.Query{Name: r.GetName(), Prefix: r.GetPrefix(), Since: since, Until: until, Limit: size, Filter: history.Filter(r.GetFilter())}
+	switch err := cmp.Or(pageErr, sinceErr, untilErr, atErr, checkHistoryFilter(r)); {
 	case err != nil:
 		return q, err
 	case q.Name != "" && q.Prefix != "":
@@ -85,6 +87,19 @@ func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
 		q.Since, q.Until, q.Instant = at, at, true
 	}
 	return q, nil
+}
+
+func checkHistoryFilter(r *pb.HistoryRequest) error {
+	switch filter := history.Filter(r.GetFilter()); {
+	case filter == 0:
+	case filter != history.Failed && filter != history.Latest:
+		return &lease.InvalidError{Field: "filter", Msg: "must be failed or latest"}
+	case r.GetUntil() != nil || r.GetAt() != nil:
+		return &lease.InvalidError{Field: "filter", Msg: "cannot be combined with until or at"}
+	case filter == history.Latest && r.GetName() == "":
+		return &lease.InvalidError{Field: "name", Msg: "is required for the filter latest"}
+	}
+	return nil
 }
 
 // stamp converts t to nanoseconds since 1970, clamped to [0, math.MaxInt64]. It returns absent if t

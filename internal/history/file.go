@@ -12,19 +12,21 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// The file has five buckets:
+// The file has six buckets:
 //
 //	meta      the format and the meta value
 //	open      holds and waits that have not ended, by openKey
 //	index     the same entries, by position; see indexKey
 //	segments  one bucket of ended entries per period of writing; see segment
 //	events    chunks of events for watches, by their last revision
+//	failures  the locks whose last work failed or whose last hold was lost, by name; see failureList
 var (
 	metaBucket     = []byte("meta")
 	openBucket     = []byte("open")
 	indexBucket    = []byte("index")
 	segmentsBucket = []byte("segments")
 	eventsBucket   = []byte("events")
+	failuresBucket = []byte("failures")
 
 	formatKey = []byte("format")
 	metaKey   = []byte("meta")
@@ -53,6 +55,7 @@ type txn struct {
 	tx                     *bbolt.Tx
 	open, segments, events *bbolt.Bucket
 	index                  *bbolt.Bucket // nil in a file from a release without an index
+	failures               *bbolt.Bucket // likewise
 	current                *segment      // the segment being written; nil until it is needed
 }
 
@@ -99,12 +102,12 @@ func (f *file) load(db *bbolt.DB) error {
 }
 
 func (f *file) create(tx *bbolt.Tx) error {
-	for _, name := range [][]byte{metaBucket, openBucket, indexBucket, segmentsBucket, eventsBucket} {
+	for _, name := range [][]byte{metaBucket, openBucket, indexBucket, segmentsBucket, eventsBucket, failuresBucket} {
 		if _, err := tx.CreateBucket(name); err != nil {
 			return err
 		}
 	}
-	f.meta = meta{Identity: f.cfg.Identity, Since: f.cfg.Clock.Now().UnixNano(), EventsFrom: 1, Indexed: true}
+	f.meta = meta{Identity: f.cfg.Identity, Since: f.cfg.Clock.Now().UnixNano(), EventsFrom: 1, Indexed: true, HasFailures: true}
 	b := tx.Bucket(metaBucket)
 	return errors.Join(b.Put(formatKey, []byte(format)), b.Put(metaKey, encode(metaKey, f.meta.code)))
 }
@@ -143,6 +146,7 @@ func (f *file) begin(tx *bbolt.Tx) (*txn, error) {
 	t := &txn{
 		file: f, tx: tx,
 		open: tx.Bucket(openBucket), index: tx.Bucket(indexBucket), segments: tx.Bucket(segmentsBucket), events: tx.Bucket(eventsBucket),
+		failures: tx.Bucket(failuresBucket),
 	}
 	b := tx.Bucket(metaBucket)
 	if found := string(b.Get(formatKey)); found != format {

@@ -17,6 +17,8 @@
 // state. It then marks a gap and reconciles the open entries (the holds and waits that have not
 // ended) with a view, which is a read-only copy of the state.
 //
+// The recorder also keeps a short list of the locks that are failing; see failureList.
+//
 // Times come from wall clocks, which can be stepped. The history keeps them as they are, and reports
 // the periods that a step affects; see stepDetector.
 //

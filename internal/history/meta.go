@@ -23,6 +23,9 @@ type meta struct {
 	// Indexed means that the index matches the open entries. A release without an index clears it,
 	// because it does not write this field.
 	Indexed bool
+	// HasFailures means that the failures bucket is up to date. A release without one clears it likewise.
+	HasFailures   bool
+	FailuresSince int64 // failures that ended earlier may be missing
 }
 
 func (m *meta) code(c *coder) {
@@ -38,6 +41,10 @@ func (m *meta) code(c *coder) {
 	if c.hasMore() {
 		list(c, &m.Steps, (*Period).code)
 		c.flags(&m.Indexed)
+	}
+	if c.hasMore() {
+		c.flags(&m.HasFailures)
+		number(c, &m.FailuresSince)
 	}
 }
 

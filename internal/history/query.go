@@ -20,7 +20,8 @@ type Query struct {
 	// NextReadable returns the first name at or after from that the caller may see, or false if there
 	// is none. If it is nil, the caller may see all locks.
 	NextReadable func(from string) (string, bool)
-	Limit        int // of the holds and waits; see maxClosedPerPage
+	Limit        int    // of the holds and waits; see maxClosedPerPage
+	Filter       Filter // 0 for none; a filter ignores Until and Instant
 
 	// Continue sets these fields.
 	after      []byte // the position of the previous page's last entry
@@ -80,7 +81,7 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 	}
 	h.steps.checkClock()
 	return read(ctx, &h.file, func(t *txn) (page Page, err error) {
-		if !t.Indexed {
+		if !t.Indexed || !t.HasFailures {
 			return page, fmt.Errorf("%w until its file has been upgraded; retry", ErrUnreadable)
 		}
 		page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
@@ -91,12 +92,21 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 		if page.firstSince = cmp.Or(q.firstSince, page.Since); t.Since > page.firstSince {
 			page.Gaps = overlapping([]Period{{From: page.firstSince, To: t.Since}}, q.Since, q.Until)
 		}
-		q.Since = max(q.Since, page.Since)
+		if q.Filter == 0 {
+			q.Since = max(q.Since, page.Since)
+		} else { // a failure outlasts its segment
+			q.Since = max(q.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
+		}
 		s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: t.InGap || t.Revision < revision || t.Identity != h.cfg.Identity}
 		if s.behind {
 			t.Gaps = append(t.Gaps, Period{From: max(t.Stamp, page.Since), To: forever})
 		}
 		page.Gaps, page.Counted = append(page.Gaps, overlapping(t.Gaps, q.Since, q.Until)...), overlapping(t.Counted, q.Since, q.Until)
+		if q.Filter != 0 {
+			page.Counted, page.Steps = nil, nil // neither hides a failure
+			err = s.runFilter(&page)
+			return page, err
+		}
 		page.Entries, err = s.run(ctx)
 		if err == nil && s.bound != nil {
 			page.Entries, page.More = page.Entries[:len(page.Entries)-1], true

@@ -29,8 +29,9 @@ type recorder struct {
 
 	window   window
 	rate     rate
-	revision uint64 // of the last event in the window or the file
-	stamp    int64  // of that event; 0 if it is unknown
+	failures *failureList // includes the events in the window
+	revision uint64       // of the last event in the window or the file
+	stamp    int64        // of that event; 0 if it is unknown
 
 	stopped   bool // recording has failed and has not been restarted yet
 	warned    bool
@@ -96,6 +97,7 @@ func (r *recorder) maintain(ctx context.Context) {
 		}
 	case !r.stopped && now.Sub(r.trimmedAt) >= trimInterval:
 		r.trimmedAt = now
+		r.failures.expire(now.UnixNano() - int64(r.cfg.MaxAge))
 		r.check(r.file.trim())
 		r.publish(r.progress.Load().failing)
 	}
@@ -107,6 +109,11 @@ func (r *recorder) open(ctx context.Context) error {
 	if err := r.file.open(); err != nil {
 		return err
 	}
+	failures, err := r.file.loadFailures()
+	if err != nil {
+		return err
+	}
+	r.failures = failures
 	if !r.file.meta.Indexed {
 		if err := r.file.rebuildIndex(ctx); err != nil {
 			return err
@@ -166,6 +173,7 @@ func (r *recorder) add(events []machine.Event) error {
 			r.steps.checkOrder(r.stamp, e.Stamp)
 			r.revision, r.stamp = e.Revision, e.Stamp
 			r.window.add(e, &r.rate)
+			r.failures.observe(e)
 		}
 		if r.window.isFull(r.file.txnBytes()) {
 			if err := r.flush(); err != nil {
@@ -201,30 +209,32 @@ func (r *recorder) continueFrom(ctx context.Context, view *machine.View) error {
 func (r *recorder) flush() error {
 	w := r.window
 	if w.revision == 0 {
-		return r.flushSteps()
+		return r.flushIdle()
 	}
 	r.window = window{inherited: len(w.pending)}
 	w.finish()
 	err := r.file.update(func(t *txn) error {
 		err := t.write(&w)
 		t.Steps = r.steps.allSteps(&t.meta)
-		return err
+		return cmp.Or(err, r.failures.write(t))
 	})
 	if err == nil {
+		clear(r.failures.changed)
 		r.succeed()
 	}
 	return err
 }
 
-// flushSteps writes new clock steps while there are no events.
-func (r *recorder) flushSteps() error {
+// flushIdle writes new clock steps and drops expired failures while there are no events.
+func (r *recorder) flushIdle() error {
 	steps := r.steps.allSteps(&r.file.meta)
-	if slices.Equal(steps, r.file.meta.Steps) {
+	if slices.Equal(steps, r.file.meta.Steps) && len(r.failures.changed) == 0 {
 		return nil
 	}
+	defer clear(r.failures.changed) // after an error, the list is loaded again
 	return r.file.update(func(t *txn) error {
 		t.Steps = steps
-		return nil
+		return r.failures.write(t)
 	})
 }
 

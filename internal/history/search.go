@@ -52,11 +52,7 @@ func (s *search) run(ctx context.Context) (entries []*Entry, err error) {
 	s.prune()
 	for _, m := range s.found {
 		if m.entry == nil {
-			var start uint64
-			m.entry = new(Entry)
-			m.entry.Name = string(splitKey(m.position, &start, &m.entry.order))
-			m.entry.Start = int64(start)
-			if err := decode(m.key, m.value, m.entry.code); err != nil {
+			if m.entry, err = decodeEnded(m.key, m.value); err != nil {
 				return nil, err
 			}
 		}

@@ -115,6 +115,14 @@ func (t *txn) putEnded(e *Entry) error {
 	return s.bucket.Put(key, value)
 }
 
+func decodeEnded(key, value []byte) (*Entry, error) {
+	var start uint64
+	e := new(Entry)
+	e.Name = string(splitKey(key[1:], &start, &e.order))
+	e.Start = int64(start)
+	return e, decode(key, value, e.code)
+}
+
 var errTooSmall = errors.New("the current holds and waits do not fit; raise --history-mib, or free disk space")
 
 // makeRoom drops the oldest segment. If no segment is left, it deletes the open entries and returns

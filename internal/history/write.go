@@ -86,12 +86,7 @@ func (t *txn) apply(name string, slots []machine.Slot, event, lastEnd *machine.E
 		if e, err = t.removeOpen(name, event.Token, id); err != nil {
 			return err
 		}
-		e.End = max(event.Stamp, e.Start, e.Granted) // a new leader's clock may be behind
-		e.Cause, e.By, e.ByPrincipal, e.Reason = event.Cause, event.By, event.ByPrincipal, event.Reason
-		e.Outcome = event.Outcome
-		if r := event.Recall; r != nil {
-			e.By, e.ByPrincipal, e.Reason = r.By, r.ByPrincipal, r.Reason
-		}
+		e.endWith(event)
 		return t.putEnded(e)
 	case machine.EventDelayStarted:
 		if event.Delay.Grant != nil { // a minimum hold time, from level 12
@@ -101,6 +96,16 @@ func (t *txn) apply(name string, slots []machine.Slot, event, lastEnd *machine.E
 		return t.endClosed(name, event)
 	}
 	return nil
+}
+
+// endWith ends a hold or wait as an event describes.
+func (e *Entry) endWith(event *machine.Event) {
+	e.End = max(event.Stamp, e.Start, e.Granted) // a new leader's clock may be behind
+	e.Cause, e.By, e.ByPrincipal, e.Reason = event.Cause, event.By, event.ByPrincipal, event.Reason
+	e.Outcome = event.Outcome
+	if r := event.Recall; r != nil {
+		e.By, e.ByPrincipal, e.Reason = r.By, r.ByPrincipal, r.Reason
+	}
 }
 
 func holderOf(e *machine.Event) Holder { return Holder{e.Token, e.Owner, e.Principal} }

@@ -269,6 +269,61 @@ func (WaitReason) EnumDescriptor() ([]byte, []int) {
 	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{3}
 }
 
+// HistoryFilter selects a few holds that have ended. Their entries may lack the wait, the
+// slots and the recall.
+type HistoryFilter int32
+
+const (
+	HistoryFilter_HISTORY_FILTER_UNSPECIFIED HistoryFilter = 0
+	// The last failed or lost hold of each lock that has not recovered. A lock recovers from
+	// a failed outcome with the next success, and from a lost hold with the next grant.
+	HistoryFilter_HISTORY_FILTER_FAILED HistoryFilter = 1
+	// One lock's last hold, its last success, and its entry under HISTORY_FILTER_FAILED.
+	// It needs a name, and returns a single page.
+	HistoryFilter_HISTORY_FILTER_LATEST HistoryFilter = 2
+)
+
+// Enum value maps for HistoryFilter.
+var (
+	HistoryFilter_name = map[int32]string{
+		0: "HISTORY_FILTER_UNSPECIFIED",
+		1: "HISTORY_FILTER_FAILED",
+		2: "HISTORY_FILTER_LATEST",
+	}
+	HistoryFilter_value = map[string]int32{
+		"HISTORY_FILTER_UNSPECIFIED": 0,
+		"HISTORY_FILTER_FAILED":      1,
+		"HISTORY_FILTER_LATEST":      2,
+	}
+)
+
+func (x HistoryFilter) Enum() *HistoryFilter {
+	p := new(HistoryFilter)
+	*p = x
+	return p
+}
+
+func (x HistoryFilter) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (HistoryFilter) Descriptor() protoreflect.EnumDescriptor {
+	return file_distlock_v1_distlock_proto_enumTypes[4].Descriptor()
+}
+
+func (HistoryFilter) Type() protoreflect.EnumType {
+	return &file_distlock_v1_distlock_proto_enumTypes[4]
+}
+
+func (x HistoryFilter) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use HistoryFilter.Descriptor instead.
+func (HistoryFilter) EnumDescriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{4}
+}
+
 // Renewal says whether a client is renewing its lease.
 type Party_Renewal int32
 
@@ -306,11 +361,11 @@ func (x Party_Renewal) String() string {
 }
 
 func (Party_Renewal) Descriptor() protoreflect.EnumDescriptor {
-	return file_distlock_v1_distlock_proto_enumTypes[4].Descriptor()
+	return file_distlock_v1_distlock_proto_enumTypes[5].Descriptor()
 }
 
 func (Party_Renewal) Type() protoreflect.EnumType {
-	return &file_distlock_v1_distlock_proto_enumTypes[4]
+	return &file_distlock_v1_distlock_proto_enumTypes[5]
 }
 
 func (x Party_Renewal) Number() protoreflect.EnumNumber {
@@ -383,11 +438,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_distlock_v1_distlock_proto_enumTypes[5].Descriptor()
+	return file_distlock_v1_distlock_proto_enumTypes[6].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_distlock_v1_distlock_proto_enumTypes[5]
+	return &file_distlock_v1_distlock_proto_enumTypes[6]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -3328,7 +3383,10 @@ type HistoryRequest struct {
 	PageToken string `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Every member keeps its own history. A linearizable call reads the leader's, and a
 	// stale one reads that of the member that receives it.
-	Consistency   Consistency `protobuf:"varint,8,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	Consistency Consistency `protobuf:"varint,8,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	// Cannot be combined with until or at. An older server ignores it, so check the
+	// response's filter.
+	Filter        HistoryFilter `protobuf:"varint,9,opt,name=filter,proto3,enum=distlock.v1.HistoryFilter" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3419,6 +3477,13 @@ func (x *HistoryRequest) GetConsistency() Consistency {
 	return Consistency_CONSISTENCY_UNSPECIFIED
 }
 
+func (x *HistoryRequest) GetFilter() HistoryFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return HistoryFilter_HISTORY_FILTER_UNSPECIFIED
+}
+
 type HistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sorted by name, and then by when each joined the queue or was granted.
@@ -3435,6 +3500,9 @@ type HistoryResponse struct {
 	// The page's closed periods, sorted by name and then by closed_at. They are selected
 	// like entries. (Feature level 12.)
 	ClosedPeriods []*HistoryClosedPeriod `protobuf:"bytes,6,rep,name=closed_periods,json=closedPeriods,proto3" json:"closed_periods,omitempty"`
+	// The filter that the server has applied. With a filter, since is the time from which
+	// the result is complete, and entries can be older.
+	Filter        HistoryFilter `protobuf:"varint,7,opt,name=filter,proto3,enum=distlock.v1.HistoryFilter" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3509,6 +3577,13 @@ func (x *HistoryResponse) GetClosedPeriods() []*HistoryClosedPeriod {
 		return x.ClosedPeriods
 	}
 	return nil
+}
+
+func (x *HistoryResponse) GetFilter() HistoryFilter {
+	if x != nil {
+		return x.Filter
+	}
+	return HistoryFilter_HISTORY_FILTER_UNSPECIFIED
 }
 
 // HistoryClosedPeriod is a period in which a minimum hold time kept a lock closed. It
@@ -7767,7 +7842,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x0fKIND_UNDECLARED\x10\b\x12\x10\n" +
 	"\fKIND_CHANGED\x10\t\x12\x11\n" +
 	"\rKIND_RECALLED\x10\n" +
-	"\"\xc4\x02\n" +
+	"\"\xf8\x02\n" +
 	"\x0eHistoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x120\n" +
@@ -7777,14 +7852,16 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12:\n" +
-	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"\xaf\x02\n" +
+	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\x122\n" +
+	"\x06filter\x18\t \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\"\xe3\x02\n" +
 	"\x0fHistoryResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.distlock.v1.HistoryEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12+\n" +
 	"\x04gaps\x18\x04 \x03(\v2\x17.distlock.v1.HistoryGapR\x04gaps\x12\x17\n" +
 	"\anode_id\x18\x05 \x01(\tR\x06nodeId\x12G\n" +
-	"\x0eclosed_periods\x18\x06 \x03(\v2 .distlock.v1.HistoryClosedPeriodR\rclosedPeriods\"\xd6\x03\n" +
+	"\x0eclosed_periods\x18\x06 \x03(\v2 .distlock.v1.HistoryClosedPeriodR\rclosedPeriods\x122\n" +
+	"\x06filter\x18\a \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\"\xd6\x03\n" +
 	"\x13HistoryClosedPeriod\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -8140,7 +8217,11 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x11WAIT_REASON_GRACE\x10\x03\x12\x15\n" +
 	"\x11WAIT_REASON_DELAY\x10\x04\x12\x15\n" +
 	"\x11WAIT_REASON_QUEUE\x10\x05\x12\x1a\n" +
-	"\x16WAIT_REASON_OTHER_LOCK\x10\x062\xb8\t\n" +
+	"\x16WAIT_REASON_OTHER_LOCK\x10\x06*e\n" +
+	"\rHistoryFilter\x12\x1e\n" +
+	"\x1aHISTORY_FILTER_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15HISTORY_FILTER_FAILED\x10\x01\x12\x19\n" +
+	"\x15HISTORY_FILTER_LATEST\x10\x022\xb8\t\n" +
 	"\vLockService\x12b\n" +
 	"\aAcquire\x12\x1b.distlock.v1.AcquireRequest\x1a\x1c.distlock.v1.AcquireResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/acquire\x12b\n" +
 	"\aRelease\x12\x1b.distlock.v1.ReleaseRequest\x1a\x1c.distlock.v1.ReleaseResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/release\x12b\n" +
@@ -8183,313 +8264,316 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 	return file_distlock_v1_distlock_proto_rawDescData
 }
 
-var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
 var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
 	(EndCause)(0),                      // 2: distlock.v1.EndCause
 	(WaitReason)(0),                    // 3: distlock.v1.WaitReason
-	(Party_Renewal)(0),                 // 4: distlock.v1.Party.Renewal
-	(Event_Kind)(0),                    // 5: distlock.v1.Event.Kind
-	(*AcquireRequest)(nil),             // 6: distlock.v1.AcquireRequest
-	(*AcquireResponse)(nil),            // 7: distlock.v1.AcquireResponse
-	(*Hold)(nil),                       // 8: distlock.v1.Hold
-	(*HeldLock)(nil),                   // 9: distlock.v1.HeldLock
-	(*ReleaseRequest)(nil),             // 10: distlock.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),            // 11: distlock.v1.ReleaseResponse
-	(*Outcome)(nil),                    // 12: distlock.v1.Outcome
-	(*SetMetadataRequest)(nil),         // 13: distlock.v1.SetMetadataRequest
-	(*SetMetadataResponse)(nil),        // 14: distlock.v1.SetMetadataResponse
-	(*RecallRequest)(nil),              // 15: distlock.v1.RecallRequest
-	(*RecallResponse)(nil),             // 16: distlock.v1.RecallResponse
-	(*Recall)(nil),                     // 17: distlock.v1.Recall
-	(*AbandonRequest)(nil),             // 18: distlock.v1.AbandonRequest
-	(*AbandonResponse)(nil),            // 19: distlock.v1.AbandonResponse
-	(*GetRequest)(nil),                 // 20: distlock.v1.GetRequest
-	(*GetResponse)(nil),                // 21: distlock.v1.GetResponse
-	(*ListRequest)(nil),                // 22: distlock.v1.ListRequest
-	(*ListResponse)(nil),               // 23: distlock.v1.ListResponse
-	(*Lock)(nil),                       // 24: distlock.v1.Lock
-	(*Refusals)(nil),                   // 25: distlock.v1.Refusals
-	(*Holder)(nil),                     // 26: distlock.v1.Holder
-	(*Waiter)(nil),                     // 27: distlock.v1.Waiter
-	(*ExplainRequest)(nil),             // 28: distlock.v1.ExplainRequest
-	(*ExplainResponse)(nil),            // 29: distlock.v1.ExplainResponse
-	(*Party)(nil),                      // 30: distlock.v1.Party
-	(*Blocker)(nil),                    // 31: distlock.v1.Blocker
-	(*CheckTokenRequest)(nil),          // 32: distlock.v1.CheckTokenRequest
-	(*CheckTokenResponse)(nil),         // 33: distlock.v1.CheckTokenResponse
-	(*ForceReleaseRequest)(nil),        // 34: distlock.v1.ForceReleaseRequest
-	(*ForceReleaseResponse)(nil),       // 35: distlock.v1.ForceReleaseResponse
-	(*WatchRequest)(nil),               // 36: distlock.v1.WatchRequest
-	(*WatchResponse)(nil),              // 37: distlock.v1.WatchResponse
-	(*Event)(nil),                      // 38: distlock.v1.Event
-	(*HistoryRequest)(nil),             // 39: distlock.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 40: distlock.v1.HistoryResponse
-	(*HistoryClosedPeriod)(nil),        // 41: distlock.v1.HistoryClosedPeriod
-	(*HistoryEntry)(nil),               // 42: distlock.v1.HistoryEntry
-	(*HistoryRecall)(nil),              // 43: distlock.v1.HistoryRecall
-	(*HistoryHolder)(nil),              // 44: distlock.v1.HistoryHolder
-	(*HistoryGap)(nil),                 // 45: distlock.v1.HistoryGap
-	(*GrantRequest)(nil),               // 46: distlock.v1.GrantRequest
-	(*GrantResponse)(nil),              // 47: distlock.v1.GrantResponse
-	(*KeepAliveRequest)(nil),           // 48: distlock.v1.KeepAliveRequest
-	(*KeepAliveResponse)(nil),          // 49: distlock.v1.KeepAliveResponse
-	(*Loss)(nil),                       // 50: distlock.v1.Loss
-	(*RevokeRequest)(nil),              // 51: distlock.v1.RevokeRequest
-	(*RevokeResponse)(nil),             // 52: distlock.v1.RevokeResponse
-	(*GetLeaseRequest)(nil),            // 53: distlock.v1.GetLeaseRequest
-	(*GetLeaseResponse)(nil),           // 54: distlock.v1.GetLeaseResponse
-	(*ListLeasesRequest)(nil),          // 55: distlock.v1.ListLeasesRequest
-	(*ListLeasesResponse)(nil),         // 56: distlock.v1.ListLeasesResponse
-	(*Lease)(nil),                      // 57: distlock.v1.Lease
-	(*Problem)(nil),                    // 58: distlock.v1.Problem
-	(*Obstacle)(nil),                   // 59: distlock.v1.Obstacle
-	(*Link)(nil),                       // 60: distlock.v1.Link
-	(*StatusRequest)(nil),              // 61: distlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 62: distlock.v1.StatusResponse
-	(*SettingsComparison)(nil),         // 63: distlock.v1.SettingsComparison
-	(*SettingDifference)(nil),          // 64: distlock.v1.SettingDifference
-	(*SettingVariant)(nil),             // 65: distlock.v1.SettingVariant
-	(*HistoryStatus)(nil),              // 66: distlock.v1.HistoryStatus
-	(*Term)(nil),                       // 67: distlock.v1.Term
-	(*Restored)(nil),                   // 68: distlock.v1.Restored
-	(*Member)(nil),                     // 69: distlock.v1.Member
-	(*HealthRequest)(nil),              // 70: distlock.v1.HealthRequest
-	(*HealthResponse)(nil),             // 71: distlock.v1.HealthResponse
-	(*TokenExpiry)(nil),                // 72: distlock.v1.TokenExpiry
-	(*CapReached)(nil),                 // 73: distlock.v1.CapReached
-	(*OwnerUsage)(nil),                 // 74: distlock.v1.OwnerUsage
-	(*Issuer)(nil),                     // 75: distlock.v1.Issuer
-	(*Usage)(nil),                      // 76: distlock.v1.Usage
-	(*Disk)(nil),                       // 77: distlock.v1.Disk
-	(*Certificate)(nil),                // 78: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 79: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 80: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 81: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 82: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 83: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 84: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 85: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 86: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 87: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 88: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 89: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 90: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 91: distlock.v1.BackupResponse
-	nil,                                // 92: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 93: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 94: distlock.v1.Holder.MetadataEntry
-	nil,                                // 95: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 96: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 97: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 98: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 99: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 100: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 101: google.protobuf.Timestamp
+	(HistoryFilter)(0),                 // 4: distlock.v1.HistoryFilter
+	(Party_Renewal)(0),                 // 5: distlock.v1.Party.Renewal
+	(Event_Kind)(0),                    // 6: distlock.v1.Event.Kind
+	(*AcquireRequest)(nil),             // 7: distlock.v1.AcquireRequest
+	(*AcquireResponse)(nil),            // 8: distlock.v1.AcquireResponse
+	(*Hold)(nil),                       // 9: distlock.v1.Hold
+	(*HeldLock)(nil),                   // 10: distlock.v1.HeldLock
+	(*ReleaseRequest)(nil),             // 11: distlock.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),            // 12: distlock.v1.ReleaseResponse
+	(*Outcome)(nil),                    // 13: distlock.v1.Outcome
+	(*SetMetadataRequest)(nil),         // 14: distlock.v1.SetMetadataRequest
+	(*SetMetadataResponse)(nil),        // 15: distlock.v1.SetMetadataResponse
+	(*RecallRequest)(nil),              // 16: distlock.v1.RecallRequest
+	(*RecallResponse)(nil),             // 17: distlock.v1.RecallResponse
+	(*Recall)(nil),                     // 18: distlock.v1.Recall
+	(*AbandonRequest)(nil),             // 19: distlock.v1.AbandonRequest
+	(*AbandonResponse)(nil),            // 20: distlock.v1.AbandonResponse
+	(*GetRequest)(nil),                 // 21: distlock.v1.GetRequest
+	(*GetResponse)(nil),                // 22: distlock.v1.GetResponse
+	(*ListRequest)(nil),                // 23: distlock.v1.ListRequest
+	(*ListResponse)(nil),               // 24: distlock.v1.ListResponse
+	(*Lock)(nil),                       // 25: distlock.v1.Lock
+	(*Refusals)(nil),                   // 26: distlock.v1.Refusals
+	(*Holder)(nil),                     // 27: distlock.v1.Holder
+	(*Waiter)(nil),                     // 28: distlock.v1.Waiter
+	(*ExplainRequest)(nil),             // 29: distlock.v1.ExplainRequest
+	(*ExplainResponse)(nil),            // 30: distlock.v1.ExplainResponse
+	(*Party)(nil),                      // 31: distlock.v1.Party
+	(*Blocker)(nil),                    // 32: distlock.v1.Blocker
+	(*CheckTokenRequest)(nil),          // 33: distlock.v1.CheckTokenRequest
+	(*CheckTokenResponse)(nil),         // 34: distlock.v1.CheckTokenResponse
+	(*ForceReleaseRequest)(nil),        // 35: distlock.v1.ForceReleaseRequest
+	(*ForceReleaseResponse)(nil),       // 36: distlock.v1.ForceReleaseResponse
+	(*WatchRequest)(nil),               // 37: distlock.v1.WatchRequest
+	(*WatchResponse)(nil),              // 38: distlock.v1.WatchResponse
+	(*Event)(nil),                      // 39: distlock.v1.Event
+	(*HistoryRequest)(nil),             // 40: distlock.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 41: distlock.v1.HistoryResponse
+	(*HistoryClosedPeriod)(nil),        // 42: distlock.v1.HistoryClosedPeriod
+	(*HistoryEntry)(nil),               // 43: distlock.v1.HistoryEntry
+	(*HistoryRecall)(nil),              // 44: distlock.v1.HistoryRecall
+	(*HistoryHolder)(nil),              // 45: distlock.v1.HistoryHolder
+	(*HistoryGap)(nil),                 // 46: distlock.v1.HistoryGap
+	(*GrantRequest)(nil),               // 47: distlock.v1.GrantRequest
+	(*GrantResponse)(nil),              // 48: distlock.v1.GrantResponse
+	(*KeepAliveRequest)(nil),           // 49: distlock.v1.KeepAliveRequest
+	(*KeepAliveResponse)(nil),          // 50: distlock.v1.KeepAliveResponse
+	(*Loss)(nil),                       // 51: distlock.v1.Loss
+	(*RevokeRequest)(nil),              // 52: distlock.v1.RevokeRequest
+	(*RevokeResponse)(nil),             // 53: distlock.v1.RevokeResponse
+	(*GetLeaseRequest)(nil),            // 54: distlock.v1.GetLeaseRequest
+	(*GetLeaseResponse)(nil),           // 55: distlock.v1.GetLeaseResponse
+	(*ListLeasesRequest)(nil),          // 56: distlock.v1.ListLeasesRequest
+	(*ListLeasesResponse)(nil),         // 57: distlock.v1.ListLeasesResponse
+	(*Lease)(nil),                      // 58: distlock.v1.Lease
+	(*Problem)(nil),                    // 59: distlock.v1.Problem
+	(*Obstacle)(nil),                   // 60: distlock.v1.Obstacle
+	(*Link)(nil),                       // 61: distlock.v1.Link
+	(*StatusRequest)(nil),              // 62: distlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 63: distlock.v1.StatusResponse
+	(*SettingsComparison)(nil),         // 64: distlock.v1.SettingsComparison
+	(*SettingDifference)(nil),          // 65: distlock.v1.SettingDifference
+	(*SettingVariant)(nil),             // 66: distlock.v1.SettingVariant
+	(*HistoryStatus)(nil),              // 67: distlock.v1.HistoryStatus
+	(*Term)(nil),                       // 68: distlock.v1.Term
+	(*Restored)(nil),                   // 69: distlock.v1.Restored
+	(*Member)(nil),                     // 70: distlock.v1.Member
+	(*HealthRequest)(nil),              // 71: distlock.v1.HealthRequest
+	(*HealthResponse)(nil),             // 72: distlock.v1.HealthResponse
+	(*TokenExpiry)(nil),                // 73: distlock.v1.TokenExpiry
+	(*CapReached)(nil),                 // 74: distlock.v1.CapReached
+	(*OwnerUsage)(nil),                 // 75: distlock.v1.OwnerUsage
+	(*Issuer)(nil),                     // 76: distlock.v1.Issuer
+	(*Usage)(nil),                      // 77: distlock.v1.Usage
+	(*Disk)(nil),                       // 78: distlock.v1.Disk
+	(*Certificate)(nil),                // 79: distlock.v1.Certificate
+	(*WhoAmIRequest)(nil),              // 80: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 81: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 82: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 83: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 84: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 85: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 86: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 87: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 88: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 89: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 90: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 91: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 92: distlock.v1.BackupResponse
+	nil,                                // 93: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 94: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 95: distlock.v1.Holder.MetadataEntry
+	nil,                                // 96: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 97: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 98: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 99: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 100: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 101: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 102: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	100, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	100, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	100, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	92,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	100, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	100, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
-	8,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	100, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	101, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	101, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	101, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	93,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	101, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	101, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	9,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
+	101, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
-	9,   // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	101, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	100, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
-	12,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
-	93,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	100, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	100, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	10,  // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
+	102, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	101, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	13,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
+	94,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	101, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	101, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
-	24,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
+	25,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
-	24,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
-	26,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
-	27,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	100, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	100, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
-	25,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
-	101, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
-	101, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	25,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
+	27,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
+	28,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
+	101, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	101, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	26,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
+	102, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	102, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
 	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	101, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	94,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	100, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
-	17,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	100, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	100, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	102, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	95,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	101, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	18,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
+	101, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	101, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	101, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	95,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	102, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	96,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
-	24,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
-	30,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
+	25,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
+	31,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	101, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
-	4,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	100, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
-	17,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	100, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
-	31,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
+	102, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	5,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
+	101, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	18,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
+	101, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	32,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	100, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	100, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
-	17,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
-	38,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
-	5,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
+	101, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	101, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	18,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
+	39,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
+	6,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	101, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	100, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	100, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
-	12,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
-	101, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	101, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	101, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	102, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	101, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	101, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	13,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
+	102, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	102, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	102, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
-	42,  // 65: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	101, // 66: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
-	45,  // 67: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
-	41,  // 68: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
-	101, // 69: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	101, // 70: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	100, // 71: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
-	2,   // 72: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
-	1,   // 73: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	101, // 74: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	101, // 75: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	101, // 76: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	100, // 77: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
-	44,  // 78: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
-	2,   // 79: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
-	43,  // 80: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
-	12,  // 81: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
-	101, // 82: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	101, // 83: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	101, // 84: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	100, // 85: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	96,  // 86: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	100, // 87: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	97,  // 88: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	98,  // 89: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
-	2,   // 90: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
-	0,   // 91: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
-	57,  // 92: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
-	0,   // 93: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
-	57,  // 94: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	100, // 95: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	100, // 96: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	99,  // 97: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	101, // 98: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
-	8,   // 99: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
-	2,   // 100: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	101, // 101: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
-	59,  // 102: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
-	60,  // 103: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
-	26,  // 104: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
-	27,  // 105: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	100, // 106: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	100, // 107: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
-	69,  // 108: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	101, // 109: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
-	68,  // 110: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
-	67,  // 111: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
-	66,  // 112: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
-	63,  // 113: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
-	64,  // 114: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
-	65,  // 115: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	101, // 116: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	101, // 117: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	101, // 118: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	101, // 119: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	100, // 120: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	100, // 121: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	101, // 122: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	76,  // 123: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	77,  // 124: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	78,  // 125: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	75,  // 126: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	73,  // 127: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
-	25,  // 128: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
-	25,  // 129: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
-	72,  // 130: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
-	101, // 131: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
-	74,  // 132: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
-	100, // 133: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	100, // 134: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	101, // 135: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	101, // 136: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
-	81,  // 137: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	101, // 138: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	100, // 139: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	58,  // 140: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	50,  // 141: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	17,  // 142: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	100, // 143: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	58,  // 144: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	6,   // 145: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	10,  // 146: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	18,  // 147: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	20,  // 148: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	28,  // 149: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	22,  // 150: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	32,  // 151: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	34,  // 152: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	13,  // 153: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	15,  // 154: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	36,  // 155: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	39,  // 156: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	46,  // 157: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	48,  // 158: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	51,  // 159: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	53,  // 160: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	55,  // 161: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	61,  // 162: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	70,  // 163: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	79,  // 164: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	82,  // 165: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	84,  // 166: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	86,  // 167: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	88,  // 168: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	90,  // 169: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	7,   // 170: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	11,  // 171: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	19,  // 172: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	21,  // 173: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	29,  // 174: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	23,  // 175: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	33,  // 176: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	35,  // 177: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	14,  // 178: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	16,  // 179: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	37,  // 180: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	40,  // 181: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	47,  // 182: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	49,  // 183: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	52,  // 184: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	54,  // 185: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	56,  // 186: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	62,  // 187: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	71,  // 188: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	80,  // 189: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	83,  // 190: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	85,  // 191: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	87,  // 192: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	89,  // 193: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	91,  // 194: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	170, // [170:195] is the sub-list for method output_type
-	145, // [145:170] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	4,   // 65: distlock.v1.HistoryRequest.filter:type_name -> distlock.v1.HistoryFilter
+	43,  // 66: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
+	102, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	46,  // 68: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
+	42,  // 69: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
+	4,   // 70: distlock.v1.HistoryResponse.filter:type_name -> distlock.v1.HistoryFilter
+	102, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	102, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	101, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	2,   // 74: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
+	1,   // 75: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
+	102, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	102, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	102, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	101, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	45,  // 80: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
+	2,   // 81: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
+	44,  // 82: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
+	13,  // 83: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
+	102, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	102, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	102, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	101, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	97,  // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	101, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	98,  // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	99,  // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	2,   // 92: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
+	0,   // 93: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
+	58,  // 94: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
+	0,   // 95: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
+	58,  // 96: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
+	101, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	101, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	100, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	102, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	9,   // 101: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
+	2,   // 102: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
+	102, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	60,  // 104: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
+	61,  // 105: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
+	27,  // 106: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
+	28,  // 107: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
+	101, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	101, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	70,  // 110: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
+	102, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	69,  // 112: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
+	68,  // 113: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
+	67,  // 114: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
+	64,  // 115: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
+	65,  // 116: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
+	66,  // 117: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
+	102, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	102, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	102, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	102, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	101, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	101, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	102, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	77,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	78,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	79,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	76,  // 128: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	74,  // 129: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
+	26,  // 130: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
+	26,  // 131: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
+	73,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
+	102, // 133: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	75,  // 134: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
+	101, // 135: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	101, // 136: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	102, // 137: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	102, // 138: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	82,  // 139: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	102, // 140: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	101, // 141: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	59,  // 142: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	51,  // 143: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	18,  // 144: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	101, // 145: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	59,  // 146: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	7,   // 147: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	11,  // 148: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	19,  // 149: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	21,  // 150: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	29,  // 151: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	23,  // 152: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	33,  // 153: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	35,  // 154: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	14,  // 155: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	16,  // 156: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	37,  // 157: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	40,  // 158: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	47,  // 159: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	49,  // 160: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	52,  // 161: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	54,  // 162: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	56,  // 163: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	62,  // 164: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	71,  // 165: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	80,  // 166: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	83,  // 167: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	85,  // 168: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	87,  // 169: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	89,  // 170: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	91,  // 171: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	8,   // 172: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	12,  // 173: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	20,  // 174: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	22,  // 175: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	30,  // 176: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	24,  // 177: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	34,  // 178: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	36,  // 179: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	15,  // 180: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	17,  // 181: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	38,  // 182: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	41,  // 183: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	48,  // 184: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	50,  // 185: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	53,  // 186: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	55,  // 187: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	57,  // 188: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	63,  // 189: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	72,  // 190: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	81,  // 191: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	84,  // 192: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	86,  // 193: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	88,  // 194: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	90,  // 195: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	92,  // 196: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	172, // [172:197] is the sub-list for method output_type
+	147, // [147:172] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -8502,7 +8586,7 @@ func file_distlock_v1_distlock_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
-			NumEnums:      6,
+			NumEnums:      7,
 			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   3,

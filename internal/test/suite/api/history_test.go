@@ -312,3 +312,44 @@ func TestHistoryHidesUnreadableLocks(t *testing.T) {
 		}
 	})
 }
+
+// TestHistoryFiltersHideUnreadableLocks checks that a caller sees no outcome of a lock that it may
+// not read, even if that lock shares a hold with a readable one.
+func TestHistoryFiltersHideUnreadableLocks(t *testing.T) {
+	const failed, latest = pb.HistoryFilter_HISTORY_FILTER_FAILED, pb.HistoryFilter_HISTORY_FILTER_LATEST
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
+		for _, names := range [][]string{{"a-secret"}, {"a/1", "b/secret"}, {"a/2"}, {"z-secret"}} {
+			hold := holdAs(g, t, "token:op", names...)
+			release := &pb.ReleaseRequest{Name: names[0], Token: hold.GetToken(), Outcome: &pb.Outcome{Detail: "disk full in " + names[0]}}
+			if _, err := g.Locks().Release(op, release); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, entries := historyPages(op, &pb.HistoryRequest{Filter: failed}, g.Server); len(entries) != 5 {
+			t.Errorf("the operator got %v, want 5 entries", entries)
+		}
+		for _, consistency := range consistencies {
+			pages, entries := historyPages(ann, &pb.HistoryRequest{Filter: failed, PageSize: 1, Consistency: consistency}, g.Server)
+			if got := summary(entries); got != "a/1:2 a/2:3" || len(pages) != 2 {
+				t.Errorf("entries = %q in %d pages, want a/1 and a/2 in 2", got, len(pages))
+			}
+			for _, page := range pages {
+				token, _ := base64.RawURLEncoding.DecodeString(page.GetNextPageToken())
+				if strings.Contains(fmt.Sprint(page, string(token)), "secret") || page.GetFilter() != failed {
+					t.Errorf("page = %v with token %q, want the filter and no secret", page, token)
+				}
+			}
+			for _, req := range []*pb.HistoryRequest{{Filter: failed, Prefix: "b/"}, {Filter: failed, Name: "b/secret"}, {Filter: latest, Name: "b/secret"}} {
+				req.Consistency = consistency
+				_, err := g.Locks().History(ann, req)
+				rig.CheckError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
+			}
+		}
+		for _, req := range []*pb.HistoryRequest{{Filter: latest}, {Filter: 9}, {Filter: failed, At: timestamppb.Now()}, {Filter: failed, Until: timestamppb.Now()}} {
+			_, err := g.Locks().History(op, req)
+			rig.CheckError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
+		}
+	})
+}

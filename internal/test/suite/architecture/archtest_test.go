@@ -52,7 +52,7 @@ var allowedImports = map[string][]string{
 	"transport/limits":          {},
 	"transport":                 {"proto/reason", "transport/limits", "internal/auth", "internal/history", "internal/bound", "proto/wire", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1"},
 	"internal/gateway":          {"proto/reason", "internal/duration", "internal/escape", "proto/wire", "proto/distlock/v1"},
-	"internal/history":          {"lease/machine", "fence"},
+	"internal/history":          {"internal/division", "lease/machine", "fence"},
 	"internal/clientnet":        {},
 	"internal/connerr":          {},
 	"internal/console":          {},

@@ -18,6 +18,9 @@ END_CAUSE_RELEASED: EndCause
 END_CAUSE_REVOKED: EndCause
 END_CAUSE_UNDECLARED: EndCause
 END_CAUSE_UNSPECIFIED: EndCause
+HISTORY_FILTER_FAILED: HistoryFilter
+HISTORY_FILTER_LATEST: HistoryFilter
+HISTORY_FILTER_UNSPECIFIED: HistoryFilter
 MODE_EXCLUSIVE: Mode
 MODE_SHARED: Mode
 MODE_UNSPECIFIED: Mode
@@ -532,9 +535,10 @@ class HistoryRecall(_message.Message):
     def __init__(self, at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
-    __slots__ = ["at", "consistency", "name", "page_size", "page_token", "prefix", "since", "until"]
+    __slots__ = ["at", "consistency", "filter", "name", "page_size", "page_token", "prefix", "since", "until"]
     AT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -543,29 +547,32 @@ class HistoryRequest(_message.Message):
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     at: _timestamp_pb2.Timestamp
     consistency: Consistency
+    filter: HistoryFilter
     name: str
     page_size: int
     page_token: str
     prefix: str
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
-    __slots__ = ["closed_periods", "entries", "gaps", "next_page_token", "node_id", "since"]
+    __slots__ = ["closed_periods", "entries", "filter", "gaps", "next_page_token", "node_id", "since"]
     CLOSED_PERIODS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     GAPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     closed_periods: _containers.RepeatedCompositeFieldContainer[HistoryClosedPeriod]
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
+    filter: HistoryFilter
     gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
     next_page_token: str
     node_id: str
     since: _timestamp_pb2.Timestamp
-    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ["bytes", "gaps", "recording", "since"]
@@ -1334,4 +1341,7 @@ class EndCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = []
 
 class WaitReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = []
+
+class HistoryFilter(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = []

@@ -1,0 +1,143 @@
+package history
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// run holds a lock once. how is ok, fail, release (without an outcome), break or hold.
+func (r *rig) run(name, how string) {
+	r.Helper()
+	r.apply(&machine.SetLevel{Level: machine.LevelOutcomes})
+	c := r.request(how, name)
+	hold := r.apply(c).Results[0].Hold
+	switch how {
+	case "ok", "fail":
+		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token, Outcome: &machine.WorkOutcome{Succeeded: how == "ok"}})
+	case "release":
+		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token})
+	case "break":
+		r.apply(&machine.ForceRelease{Name: name})
+	}
+}
+
+// checkFiltered compares the name and owner of each selected entry.
+func (r *rig) checkFiltered(when string, q Query, want string) {
+	r.Helper()
+	var got []string
+	for _, e := range r.query(q).Entries {
+		got = append(got, e.Name+"="+e.Owner)
+	}
+	if strings.Join(got, " ") != want {
+		r.Errorf("%s: entries = %.300q, want %q", when, strings.Join(got, " "), want)
+	}
+}
+
+// forgetFailures leaves the file as a release without the failures bucket would.
+func (r *rig) forgetFailures(change func(*txn) error) {
+	r.Helper()
+	r.Close(r.Context())
+	f := file{cfg: r.cfg}
+	if err := f.open(); err != nil {
+		r.Fatal(err)
+	}
+	err := f.update(func(t *txn) error {
+		t.HasFailures = false
+		return change(t)
+	})
+	f.close()
+	if err != nil {
+		r.Fatal(err)
+	}
+	r.start()
+}
+
+func TestFailedLocks(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		// Each lock is named after its runs.
+		for _, name := range []string{
+			"ok", "release", "hold", "fail", "ok,fail", "fail,ok", "fail,release", "fail,hold", "fail,break,release",
+			"break", "break,ok", "break,release", "break,hold", "break,fail",
+		} {
+			for how := range strings.SplitSeq(name, ",") {
+				r.run(name, how)
+			}
+		}
+		r.run("outbox/workers/1/3-0000000a", "break")
+		const want = "break=break break,fail=fail fail=fail fail,break,release=break fail,hold=fail fail,release=fail ok,fail=fail"
+		all := Query{Filter: Failed, Limit: 2}
+		r.checkFiltered("at first", all, want)
+		r.checkFiltered("by prefix", Query{Filter: Failed, Prefix: "break"}, "break=break break,fail=fail")
+		r.checkFiltered("by name", Query{Filter: Failed, Name: "fail"}, "fail=fail")
+		r.checkFiltered("since later", Query{Filter: Failed, Since: now() + 1}, "")
+		r.restart()
+		r.checkFiltered("after a restart", all, want)
+		r.forgetFailures(func(t *txn) error { return t.tx.DeleteBucket(failuresBucket) })
+		r.checkFiltered("after an upgrade", all, want)
+		r.forgetFailures(func(t *txn) error {
+			key := appendKey(nil, "ok")
+			return t.failures.Put(key, encode(key, (&failure{Entry: Entry{End: now()}}).code))
+		})
+		r.checkFiltered("after a rollback and another upgrade", all, want)
+	})
+}
+
+func TestFailuresExpire(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
+		r.run("job", "fail")
+		r.pass(time.Hour + 2*trimInterval)
+		r.cfg.MaxAge = 24 * time.Hour // it would be listed if it were still in the file
+		r.restart()
+		r.checkFiltered("after the age limit", Query{Filter: Failed}, "")
+	})
+}
+
+// TestFailureOutlastsBusyService fills the smallest file with the failures of many other locks.
+func TestFailureOutlastsBusyService(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxBytes = MinBytes }, func(r *rig) {
+		r.run("jobs/nightly", "fail")
+		failedAt := now()
+		for i := range 500 {
+			r.run(fmt.Sprint("orders/", i), "fail")
+			r.pass(time.Millisecond)
+		}
+		page := r.query(Query{Filter: Failed})
+		if len(page.Entries) > 200 || page.Since <= failedAt {
+			r.Errorf("%d failures, complete since %d; want at most 200, and a start after %d", len(page.Entries), page.Since, failedAt)
+		}
+		r.churn(8_000, 100*time.Millisecond, func(i int) string { return fmt.Sprint("orders/", i) })
+		if tokens := r.tokens("jobs/nightly"); len(tokens) > 0 {
+			r.Fatalf("the job's entries %v were not dropped", tokens)
+		}
+		r.checkFiltered("failed", Query{Filter: Failed, Prefix: "jobs/"}, "jobs/nightly=fail")
+		r.checkFiltered("latest", Query{Filter: Latest, Name: "jobs/nightly"}, "jobs/nightly=fail")
+	})
+}
+
+func TestCountedSuccessEndsFailure(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.churn(int(burst/perHold)+100, 0, func(int) string { return "busy" })
+		r.run("busy", "fail")
+		r.run("busy", "ok")
+		r.pass(flushInterval)
+		r.checkFiltered("at a high rate", Query{Filter: Failed}, "")
+	})
+}
+
+func TestLatestHolds(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
+		for _, step := range []struct{ how, want string }{
+			{"release", "job=release"}, {"ok", "job=ok"}, {"fail", "job=ok job=fail"}, {"fail", "job=ok job=fail"},
+			{"release", "job=ok job=fail job=release"}, {"ok", "job=ok"}, {"break", "job=ok job=break"}, {"hold", "job=ok job=break"},
+		} {
+			r.pass(time.Minute) // every second run starts a segment
+			r.run("job", step.how)
+			r.run("job2", "ok")
+			r.checkFiltered("after "+step.how, Query{Filter: Latest, Name: "job"}, step.want)
+		}
+	})
+}

@@ -1,0 +1,82 @@
+package history
+
+import (
+	"bytes"
+	"slices"
+)
+
+// Filter selects a few ended holds instead of all entries. The values are those of the API.
+type Filter int32
+
+const (
+	// Failed selects the last failed or lost hold of each lock that has not recovered.
+	Failed Filter = 1
+	// Latest selects one lock's last hold, its last success, and its entry under Failed.
+	Latest Filter = 2
+)
+
+// maxLatest limits how many entries a search for a lock's last success reads.
+const maxLatest = 10_000
+
+// runFilter sets a page's entries, and moves its start to the time from which they are complete.
+func (s *search) runFilter(page *Page) error {
+	err := s.scanSelected(s.txn.failures, nil, s.after, 0, func(key, value []byte) (more bool, _ error) {
+		f, err := decodeFailure(key, value)
+		if err != nil || f.End < s.Since {
+			return true, err
+		}
+		page.More = len(page.Entries) == s.Limit
+		if !page.More {
+			page.Entries = append(page.Entries, &f.Entry)
+		}
+		return !page.More, nil
+	})
+	if err != nil || s.Filter == Failed {
+		page.Since = max(page.Since, s.txn.FailuresSince)
+		return err
+	}
+	return s.addLatest(page)
+}
+
+// addLatest adds a lock's last hold and its last success to a page.
+func (s *search) addLatest(page *Page) error {
+	examined, hasHold := 0, false
+	err := s.eachNewestFirst(func(e *Entry) (more bool) {
+		if e.End < s.Since {
+			return false
+		}
+		succeeded := e.Outcome != nil && e.Outcome.Succeeded
+		isWanted := succeeded || (e.Token != 0 && !hasHold)
+		if isWanted && !slices.ContainsFunc(page.Entries, func(other *Entry) bool { return other.Token == e.Token }) {
+			page.Entries = append(page.Entries, e)
+		}
+		hasHold = hasHold || isWanted
+		if examined++; examined == maxLatest {
+			page.Since = max(page.Since, e.End)
+		}
+		return !succeeded && examined < maxLatest
+	})
+	slices.SortFunc(page.Entries, func(a, b *Entry) int { return bytes.Compare(a.position(), b.position()) })
+	return err
+}
+
+// eachNewestFirst calls fn for the ended entries of the query's lock, until fn returns false.
+func (s *search) eachNewestFirst(fn func(*Entry) bool) error {
+	segments, err := s.txn.allSegments()
+	if err != nil {
+		return err
+	}
+	for _, segment := range slices.Backward(segments) {
+		for _, kind := range []byte{startedWithin, startedBefore} {
+			prefix, c := appendKey([]byte{kind}, s.Name), segment.bucket.Cursor()
+			c.Seek(append(slices.Clone(prefix), 0xff)) // after every start
+			for key, value := c.Prev(); bytes.HasPrefix(key, prefix); key, value = c.Prev() {
+				e, err := decodeEnded(key, value)
+				if err != nil || (e.Name == s.Name && !fn(e)) { // the earliest builds allowed zero bytes in names
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
