@@ -48,6 +48,8 @@ var requiredLevels = map[string]levelRequirement{
 	"AbandonRequest.unused":        {}, // the lock stays closed
 	"ListRequest.owner":            {anyReportedLevel, "lists by owner"},
 	"ListRequest.principal":        {anyReportedLevel, "lists by principal"},
+	"ListRequest.waiting":          {}, // listPage filters the result too
+	"ListRequest.contains":         {}, // likewise
 	"KeepAliveRequest.request_ids": {}, // the wait lasts as long as its call
 	"KeepAliveRequest.recalls":     {}, // the server has no recalls to report
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},

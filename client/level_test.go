@@ -142,6 +142,10 @@ func (s *stub) List(context.Context, *pb.ListRequest) (*pb.ListResponse, error) 
 	return &pb.ListResponse{Locks: []*pb.Lock{{Name: "somebody's"}}}, nil
 }
 
+func (s *stub) History(context.Context, *pb.HistoryRequest) (*pb.HistoryResponse, error) {
+	return &pb.HistoryResponse{Entries: []*pb.HistoryEntry{{Name: "somebody's"}}}, nil
+}
+
 func (s *stub) Recall(context.Context, *pb.RecallRequest) (*pb.RecallResponse, error) {
 	return &pb.RecallResponse{}, nil
 }
@@ -319,6 +323,23 @@ func TestClientWaitsForLevelToRise(t *testing.T) {
 			if took := time.Since(asked); !errors.Is(err, ErrLevelTooLow) || took < want*9/10 || took > want+time.Second {
 				t.Errorf("after %v, not %v: %v", took, want, err)
 			}
+		}
+	})
+}
+
+// TestIgnoredFiltersGiveNoWrongAnswer uses a server that ignores the filters of List and History.
+func TestIgnoredFiltersGiveNoWrongAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := memnet.Address()
+		defer (&stub{level: 13}).serve(t, at)()
+		c := dialStub(t, []string{at})
+		for name, filter := range map[string]ListOption{"HasWaiters": HasWaiters(), "NameContains": NameContains("/workers/")} {
+			if locks, _, err := c.ListAll(t.Context(), "", filter); err != nil || len(locks) > 0 {
+				t.Errorf("ListAll with %s = %v, %v; want no locks", name, locks, err)
+			}
+		}
+		if h, err := c.History(t.Context(), "", AsPrefix(), Failed()); !errors.Is(err, ErrNoHistory) {
+			t.Errorf("History with Failed = %v, %v; want ErrNoHistory", h.Entries, err)
 		}
 	})
 }

@@ -222,7 +222,20 @@ type readOptions struct{ stale bool }
 
 type listOptions struct {
 	readOptions
-	owner, principal string
+	owner, principal, contains string
+	waiting                    bool
+}
+
+type listOption func(*listOptions)
+
+func (f listOption) list(o *listOptions) { f(o) }
+
+// HasWaiters selects the locks that have waiters.
+func HasWaiters() ListOption { return listOption(func(o *listOptions) { o.waiting = true }) }
+
+// NameContains selects the locks whose names contain text. The server reads every name under the prefix.
+func NameContains(text string) ListOption {
+	return listOption(func(o *listOptions) { o.contains = text })
 }
 
 // StaleOption is accepted by the methods that read locks and leases.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -59,8 +61,18 @@ func (c *Client) listPage(ctx context.Context, prefix, token string, opts []List
 	for _, opt := range opts {
 		opt.list(&o)
 	}
-	req := &pb.ListRequest{Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(), Owner: o.owner, Principal: o.principal}
-	return invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
+	req := &pb.ListRequest{
+		Prefix: prefix, PageSize: pageSize, PageToken: token, Consistency: o.consistency(),
+		Owner: o.owner, Principal: o.principal, Waiting: o.waiting, Contains: o.contains,
+	}
+	resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.List, req)
+	if err != nil {
+		return nil, err
+	}
+	resp.Locks = slices.DeleteFunc(resp.Locks, func(k *pb.Lock) bool { // an older server ignores these filters
+		return (o.waiting && k.GetWaiterCount() == 0) || !strings.Contains(k.GetName(), o.contains)
+	})
+	return resp, nil
 }
 
 const pageSize = 500

@@ -17,6 +17,9 @@ type View interface {
 	// starting at from. more reports whether others follow. Their remaining times are valid if
 	// Confirm succeeds afterward.
 	Locks(prefix, from string, limit int) (list []LockInfo, more bool)
+	// Select is like Locks, for the locks that match a filter. It examines a limited number of
+	// names, so the list can be short although more follow. last is the last name examined.
+	Select(filter LockFilter, from string, limit int) (list []LockInfo, last string, more bool)
 	// EachParty calls fn for all holders and waiters of a lock, including those that Locks
 	// omits, until fn returns false.
 	EachParty(name string, fn func(machine.Party) bool)
@@ -72,6 +75,37 @@ func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool
 		return !more
 	})
 	return list, more
+}
+
+// LockFilter selects locks by their names and queues.
+type LockFilter struct {
+	Prefix, Contains string
+	Waiting          bool // only locks with waiters
+}
+
+// maxExamined limits the names that one Select reads. They take about as long as a short list.
+const maxExamined = 2048
+
+func (v *view) Select(filter LockFilter, from string, limit int) (list []LockInfo, last string, more bool) {
+	ascend, examined := v.AscendNames, 0
+	if filter.Waiting {
+		ascend = v.AscendAwaited
+	}
+	ascend(max(filter.Prefix, from), func(name string) bool {
+		if !strings.HasPrefix(name, filter.Prefix) {
+			return false
+		}
+		if more = len(list) == max(limit, 1) || examined == maxExamined; more {
+			return false
+		}
+		last, examined = name, examined+1
+		if strings.Contains(name, filter.Contains) {
+			k, _ := v.Lock(name)
+			list = append(list, v.m.withTimes(k))
+		}
+		return true
+	})
+	return list, last, more
 }
 
 func (v *view) Leases(after ID, principal string, limit int) (list []LeaseInfo, more bool) {

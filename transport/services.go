@@ -155,7 +155,7 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	out := &pb.ListResponse{Revision: view.Revision()}
 	filter := partyFilter{owner: r.GetOwner(), principal: r.GetPrincipal()}
 	for bytes, pieces := 0, 1; ; pieces++ {
-		list, more := view.Locks(r.GetPrefix(), from, min(listChunk, size-len(out.Locks)+1))
+		list, last, more := nextLocks(view, r, from, min(listChunk, size-len(out.Locks)+1))
 		for i, lock := range list {
 			if c.rights.May(auth.Read, lock.Name) && filter.matches(ctx, view, lock.Name) {
 				if len(out.Locks) == size || bytes > maxPageBytes {
@@ -166,7 +166,7 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 				out.Locks, bytes = append(out.Locks, info), bytes+proto.Size(info)
 			}
 			if filter.scanned > maxScanned {
-				list, more = list[:i+1], more || i+1 < len(list)
+				last, more = lock.Name, more || i+1 < len(list)
 				break
 			}
 		}
@@ -175,7 +175,7 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 		}
 		// Skip to the next name that the caller may read. A page token reveals the name at which the
 		// next page starts, so it must never contain an unreadable one.
-		if from, more = c.rights.Next(auth.Read, successor(list[len(list)-1].Name)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
+		if from, more = c.rights.Next(auth.Read, successor(last)); !more || !strings.HasPrefix(from, r.GetPrefix()) {
 			return out, view.Confirm(ctx, nil)
 		}
 		if pieces == maxListChunks || filter.scanned > maxScanned {
@@ -184,6 +184,18 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 		}
 		yieldToOthers(ctx)
 	}
+}
+
+// nextLocks returns a chunk of a listing, and the last name that the chunk covers.
+func nextLocks(view lease.View, r *pb.ListRequest, from string, limit int) (list []lease.LockInfo, last string, more bool) {
+	if r.GetWaiting() || r.GetContains() != "" {
+		return view.Select(lease.LockFilter{Prefix: r.GetPrefix(), Contains: r.GetContains(), Waiting: r.GetWaiting()}, from, limit)
+	}
+	list, more = view.Locks(r.GetPrefix(), from, limit)
+	if len(list) > 0 {
+		last = list[len(list)-1].Name
+	}
+	return list, last, more
 }
 
 const (

@@ -157,8 +157,11 @@ func lsCommand() *cobra.Command {
 			if r.stale() {
 				opts = append(opts, client.Stale())
 			}
+			if waiting {
+				opts = append(opts, client.HasWaiters())
+			}
 			list := lockListing
-			list.Skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) || waiting && k.WaiterCount == 0 }
+			list.Skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) }
 			return r.showOrWatch(cmd, watch, func(w io.Writer) error {
 				return list.Write(&r.Printer, w, c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
 			})

@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -53,17 +55,12 @@ member belongs to a worker that is leaving, or has borrowed an item.`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			prefix := ""
 			if len(args) > 0 {
-				prefix = division.Group(args[0]).Prefix()
+				prefix = args[0] + division.WorkersInfix
 			}
-			var opts []client.ListOption
-			if r.stale() {
-				opts = append(opts, client.Stale())
-			}
-			locks, _, err := c.ListAll(cmd.Context(), prefix, opts...)
+			groups, err := r.readGroups(cmd.Context(), c, prefix)
 			if err != nil {
 				return err
 			}
-			groups := groupViews(locks)
 			if len(args) > 0 {
 				groups = slices.DeleteFunc(groups, func(g groupView) bool { return g.Name != args[0] })
 				if len(groups) == 0 {
@@ -73,6 +70,32 @@ member belongs to a worker that is leaving, or has borrowed an item.`,
 			return r.Print(cmd.OutOrStdout(), map[string]any{"groups": groups}, func(w io.Writer) { showGroups(w, groups) })
 		}),
 	}, output.BasicFormats)
+}
+
+// readGroups returns the groups that have a membership lock under prefix. It fetches only their locks.
+func (r *remote) readGroups(ctx context.Context, c *client.Client, prefix string) ([]groupView, error) {
+	var opts []client.ListOption
+	if r.stale() {
+		opts = append(opts, client.Stale())
+	}
+	var locks []client.LockInfo
+	groups := make(map[division.Group]bool)
+	for k, err := range c.List(ctx, prefix, append(opts, client.NameContains(division.WorkersInfix))...) {
+		if err != nil {
+			return nil, err
+		}
+		if m, ok := division.ParseMember(k.Name); ok {
+			locks, groups[m.Group] = append(locks, k), true
+		}
+	}
+	for g := range groups {
+		items, _, err := c.ListAll(ctx, g.ItemLock(""), opts...)
+		if err != nil && !errors.Is(err, client.ErrDenied) { // like a listing, omit what the caller may not read
+			return nil, err
+		}
+		locks = append(locks, items...)
+	}
+	return groupViews(locks), nil
 }
 
 // groupViews returns the groups that have a member, sorted by name.
@@ -137,6 +160,18 @@ func showFailures(w io.Writer, g groupView) {
 	}
 }
 
+func showGroupSummary(w io.Writer, g groupView) {
+	fmt.Fprintf(w, "%s: %s, %s, %d without an owner",
+		output.Printable(g.Name), output.Pluralize(g.members, "worker"), output.Pluralize(g.Items, "item"), g.Unowned)
+	if g.ListsDiffer {
+		fmt.Fprint(w, " (or more, because the workers' lists differ)")
+	}
+	if g.Failing > 0 {
+		fmt.Fprintf(w, ", %d failing", g.Failing)
+	}
+	fmt.Fprintln(w)
+}
+
 func showGroups(w io.Writer, groups []groupView) {
 	if len(groups) == 0 {
 		fmt.Fprintln(w, "no group has workers")
@@ -145,15 +180,7 @@ func showGroups(w io.Writer, groups []groupView) {
 		if i > 0 {
 			fmt.Fprintln(w)
 		}
-		fmt.Fprintf(w, "%s: %s, %s, %d without an owner",
-			output.Printable(g.Name), output.Pluralize(g.members, "worker"), output.Pluralize(g.Items, "item"), g.Unowned)
-		if g.ListsDiffer {
-			fmt.Fprint(w, " (or more, because the workers' lists differ)")
-		}
-		if g.Failing > 0 {
-			fmt.Fprintf(w, ", %d failing", g.Failing)
-		}
-		fmt.Fprintln(w)
+		showGroupSummary(w, g)
 		var rows [][]string
 		for _, worker := range g.Workers {
 			listed := "not a member"

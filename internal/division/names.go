@@ -19,7 +19,10 @@ import (
 // Group is the name of a group. The names of its locks begin with it.
 type Group string
 
-const itemsInfix, workersInfix = "/items/", "/workers/"
+const itemsInfix = "/items/"
+
+// WorkersInfix is part of the name of every membership lock.
+const WorkersInfix = "/workers/"
 
 // FailingKey is the metadata entry of an item's hold while its function keeps failing. It has the error's type.
 const FailingKey = "distlock.failing"
@@ -41,7 +44,7 @@ func (g Group) Item(lock string) (item string, ok bool) {
 // MemberLock returns the name of the lock by which a lease joins the group. The name describes the
 // worker's list, because events carry no metadata.
 func (g Group) MemberLock(lease uint64, list List) string {
-	return fmt.Sprintf("%s%s%d/%d-%s", g, workersInfix, lease, len(list.Items), list.Digest)
+	return fmt.Sprintf("%s%s%d/%d-%s", g, WorkersInfix, lease, len(list.Items), list.Digest)
 }
 
 // Member is a worker, as its membership lock describes it.
@@ -56,7 +59,7 @@ var memberLock = regexp.MustCompile(`^(.+)/workers/([0-9]{1,19})/([0-9]{1,9})-([
 
 // ParseMember reports whether a lock is a membership lock, in any group.
 func ParseMember(lock string) (Member, bool) {
-	if !strings.Contains(lock, workersInfix) { // much faster than the pattern
+	if !strings.Contains(lock, WorkersInfix) { // much faster than the pattern
 		return Member{}, false
 	}
 	parts := memberLock.FindStringSubmatch(lock)

@@ -317,6 +317,26 @@ func (m *state) AscendLocks(from string, fn func(Lock) bool) {
 	m.locks.Ascend(from, func(name string, k *lock) bool { return fn(m.describeLock(name, k)) })
 }
 
+// AscendNames is like AscendLocks, but does not describe the locks.
+func (m *state) AscendNames(from string, fn func(name string) bool) {
+	m.locks.Ascend(from, func(name string, _ *lock) bool { return fn(name) })
+}
+
+// AscendAwaited is like AscendNames, for the locks that have waiters. It seeks past each queue.
+func (m *state) AscendAwaited(from string, fn func(name string) bool) {
+	for {
+		name, found := "", false
+		m.queues.Ascend(indexEntry{key: from}, func(p indexEntry) bool {
+			name, found = p.key, true
+			return false
+		})
+		if !found || !fn(name) {
+			return
+		}
+		from = name + "\x00"
+	}
+}
+
 // Live returns the highest and lowest tokens holding a lock (0 if it is free), whether token
 // holds it, and the last token granted, if known.
 func (m *state) Live(name string, token fence.Token) (highest, lowest fence.Token, live bool, last fence.Token) {

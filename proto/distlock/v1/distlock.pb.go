@@ -1678,8 +1678,13 @@ type ListRequest struct {
 	Consistency Consistency `protobuf:"varint,4,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
 	// Returns only locks with a holder or waiter that matches both owner and principal.
 	// An empty value matches anything. A filtered page may be empty without being the last.
-	Owner         string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	Principal     string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
+	Owner     string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
+	// Returns only locks that have waiters. The cost does not depend on the other locks.
+	// An older server ignores this field and the next, so check the locks that it returns.
+	Waiting bool `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// Returns only locks whose names contain this text. The server reads every name under the prefix.
+	Contains      string `protobuf:"bytes,8,opt,name=contains,proto3" json:"contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1752,6 +1757,20 @@ func (x *ListRequest) GetOwner() string {
 func (x *ListRequest) GetPrincipal() string {
 	if x != nil {
 		return x.Principal
+	}
+	return ""
+}
+
+func (x *ListRequest) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
+func (x *ListRequest) GetContains() string {
+	if x != nil {
+		return x.Contains
 	}
 	return ""
 }
@@ -7665,7 +7684,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"P\n" +
 	"\vGetResponse\x12%\n" +
 	"\x04lock\x18\x01 \x01(\v2\x11.distlock.v1.LockR\x04lock\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xd1\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x87\x02\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -7673,7 +7692,9 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12:\n" +
 	"\vconsistency\x18\x04 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x1c\n" +
-	"\tprincipal\x18\x06 \x01(\tR\tprincipal\"{\n" +
+	"\tprincipal\x18\x06 \x01(\tR\tprincipal\x12\x18\n" +
+	"\awaiting\x18\a \x01(\bR\awaiting\x12\x1a\n" +
+	"\bcontains\x18\b \x01(\tR\bcontains\"{\n" +
 	"\fListResponse\x12'\n" +
 	"\x05locks\x18\x01 \x03(\v2\x11.distlock.v1.LockR\x05locks\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +

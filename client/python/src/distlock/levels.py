@@ -40,6 +40,8 @@ NEWER: Dict[str, Need] = {
     "ForceReleaseRequest.reason": Need(),  # the break takes effect without it
     "ListRequest.owner": Need(REPORTED, "lists by owner"),
     "ListRequest.principal": Need(REPORTED, "lists by principal"),
+    "ListRequest.waiting": Need(),  # never sent
+    "ListRequest.contains": Need(),  # never sent
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
     "RevokeRequest.own": Need(),  # the server may audit the revocation as forced

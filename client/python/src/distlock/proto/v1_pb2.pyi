@@ -781,20 +781,24 @@ class ListLeasesResponse(_message.Message):
     def __init__(self, leases: _Optional[_Iterable[_Union[Lease, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ListRequest(_message.Message):
-    __slots__ = ["consistency", "owner", "page_size", "page_token", "prefix", "principal"]
+    __slots__ = ["consistency", "contains", "owner", "page_size", "page_token", "prefix", "principal", "waiting"]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    CONTAINS_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
+    contains: str
     owner: str
     page_size: int
     page_token: str
     prefix: str
     principal: str
-    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
+    waiting: bool
+    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., waiting: bool = ..., contains: _Optional[str] = ...) -> None: ...
 
 class ListResponse(_message.Message):
     __slots__ = ["locks", "next_page_token", "revision"]

@@ -1,0 +1,64 @@
+package api
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/rig"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+)
+
+// TestListFilters lists a few locks among more names than the server examines at a time.
+func TestListFilters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
+		for first := 0; first < 2500; first += 50 {
+			var names []string
+			for i := range 50 {
+				names = append(names, fmt.Sprintf("a/%04d", first+i))
+			}
+			holdAs(g, t, "token:op", names...)
+		}
+		holdAs(g, t, "token:op", "a-secret/x", "a/0001/x", "a/2499/x", "b/secret/x")
+		for _, name := range []string{"a-secret/x", "a/0007", "a/0007", "a/2499/x", "b/secret/x"} {
+			go g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Ttl: rig.Span(time.Hour), WaitForever: true})
+		}
+		synctest.Wait()
+		for _, c := range []struct {
+			caller context.Context
+			req    *pb.ListRequest
+			want   string
+		}{
+			{op, &pb.ListRequest{Waiting: true}, "a-secret/x a/0007 a/2499/x b/secret/x"},
+			{op, &pb.ListRequest{Waiting: true, Prefix: "a/", Contains: "/x"}, "a/2499/x"},
+			{op, &pb.ListRequest{Contains: "/x"}, "a-secret/x a/0001/x a/2499/x b/secret/x"},
+			{op, &pb.ListRequest{Contains: "none"}, ""},
+			{ann, &pb.ListRequest{Waiting: true, PageSize: 1}, "a/0007 a/2499/x"},
+			{ann, &pb.ListRequest{Contains: "/x", PageSize: 1}, "a/0001/x a/2499/x"},
+		} {
+			var got []string
+			for more := true; more; more = c.req.PageToken != "" {
+				page, err := g.Locks().List(c.caller, c.req)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, k := range page.GetLocks() {
+					got = append(got, k.GetName())
+				}
+				c.req.PageToken = page.GetNextPageToken()
+				if token, _ := base64.RawURLEncoding.DecodeString(c.req.PageToken); c.caller == ann && strings.Contains(string(token), "secret") {
+					t.Errorf("the page token %q names an unreadable lock", token)
+				}
+			}
+			if strings.Join(got, " ") != c.want {
+				t.Errorf("List(%v) = %.200q, want %q", c.req, strings.Join(got, " "), c.want)
+			}
+		}
+	})
+}
