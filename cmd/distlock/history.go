@@ -18,16 +18,20 @@ type historyFlags struct {
 	remote
 	since, until, at cmdline.TimeFlag
 	limit            int
-	prefix           bool
+	prefix, failed   bool
 }
 
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use: "history NAME | PREFIX/ | --at TIME [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
+		Use: "history NAME | PREFIX/ | --at TIME [PREFIX] | --failed [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
 		Long: `List the holds, waits and closed periods of a lock, oldest first. A name that
 ends in / selects all locks under it. With --at, show who held and who waited
 for each lock under PREFIX at that time, and which locks were closed.
+
+With --failed, show what needs attention under PREFIX: the locks whose last
+outcome is a failure, those that were lost and not granted again, and the
+groups of workers whose items fail or have no owner.
 
 TIME is one of:
   90m, 1d12h, now                that long ago
@@ -40,11 +44,18 @@ A TIME covers its whole second, minute or day. It is local, unless it ends in a
 zone such as UTC, +0100 or Europe/Berlin.`,
 		Example: `  distlock lock history orders/42 --since 1h
   distlock lock history orders/ --since yesterday
-  distlock lock history --at 03:12 orders/`,
+  distlock lock history --at 03:12 orders/
+  distlock lock history --failed jobs/`,
 		PreRun: f.warnAboutTimes,
-		RunE:   f.run(f.show),
+		RunE: f.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			if f.failed {
+				return f.showFailed(cmd, c, cmdline.OptionalArg(args))
+			}
+			return f.show(cmd, c, args)
+		}),
 	}
-	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --at or a trailing /")
+	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --at, --failed or a trailing /")
+	cmd.Flags().BoolVar(&f.failed, "failed", false, "show only what is failing or was lost, and has not recovered")
 	cmd.Flags().Var(&f.since, "since", "omit what ended before `TIME`")
 	cmd.Flags().Var(&f.until, "until", "omit what began after `TIME`")
 	cmd.Flags().Var(&f.at, "at", "show the holders and waiters at `TIME`")
@@ -61,6 +72,9 @@ func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
 		if i := slices.IndexFunc(args, t.ContinuesIn); i >= 0 {
 			return cmdline.Usage("the time is split into several arguments: quote them, as in '%s %s'", t.Text, args[i])
 		}
+	}
+	if f.failed {
+		return f.checkFailed(cmd, args)
 	}
 	switch {
 	case f.limit < 0:

@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			durable := slices.Contains([]string{"script-cluster", "script-history", "script-outcome", "script-revoke"}, filepath.Base(env.WorkDir))
+			durable := slices.Contains([]string{"script-cluster", "script-failed", "script-history", "script-outcome", "script-revoke"}, filepath.Base(env.WorkDir))
 			s, err := server.New(server.Config{
 				Listener: listener, DrainTimeout: time.Second, Version: "test",
 				InMemory: !durable, DataDir: filepath.Join(env.WorkDir, "served"), HistoryAge: time.Hour, HistoryBytes: 1 << 20,

@@ -12,7 +12,6 @@ import (
 // run holds a lock once. how is ok, fail, release (without an outcome), break or hold.
 func (r *rig) run(name, how string) {
 	r.Helper()
-	r.apply(&machine.SetLevel{Level: machine.LevelOutcomes})
 	c := r.request(how, name)
 	hold := r.apply(c).Results[0].Hold
 	switch how {
@@ -21,7 +20,7 @@ func (r *rig) run(name, how string) {
 	case "release":
 		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token})
 	case "break":
-		r.apply(&machine.ForceRelease{Name: name})
+		r.apply(&machine.ForceRelease{Caller: c.Caller, Name: name})
 	}
 }
 
