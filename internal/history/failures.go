@@ -172,6 +172,10 @@ func (f *file) loadFailures() (l *failureList, err error) {
 			return true, err
 		})
 	})
+	if err == nil && l.bytes > l.maxBytes { // the size limit was lowered, and dropping segments cannot free this space
+		l.shrink()
+		err = f.commit(0, l.write)
+	}
 	return l, err
 }
 

@@ -117,6 +117,21 @@ func TestFailureOutlastsBusyService(t *testing.T) {
 	})
 }
 
+func TestFailuresFitLoweredLimit(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		for i := range 1500 {
+			r.run(fmt.Sprint(strings.Repeat("n", 500), i), "fail")
+		}
+		r.pass(flushInterval)
+		r.snapshot, r.cfg.MaxBytes = len(r.log), MinBytes
+		r.restart()
+		r.pass(2 * trimInterval)
+		if size := r.fileSize(); size > MinBytes || !r.Status().Recording {
+			r.Errorf("the file has %d bytes, and the status is %+v; want at most %d, and recording", size, r.Status(), MinBytes)
+		}
+	})
+}
+
 func TestCountedSuccessEndsFailure(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		r.churn(int(burst/perHold)+100, 0, func(int) string { return "busy" })

@@ -81,7 +81,7 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 	}
 	h.steps.checkClock()
 	return read(ctx, &h.file, func(t *txn) (page Page, err error) {
-		if !t.Indexed || !t.HasFailures {
+		if !t.Indexed || (q.Filter != 0 && !t.HasFailures) {
 			return page, fmt.Errorf("%w until its file has been upgraded; retry", ErrUnreadable)
 		}
 		page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
