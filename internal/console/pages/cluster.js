@@ -23,7 +23,7 @@ export function cluster(app) {
         status.settings?.differences.length > 0 && section('Settings that differ', differences(status.settings.differences)),
         !admin && h('p', { class: 'quiet' }, 'To transfer leadership or view limits and certificates, ', bdi(app.principal), ' needs the admin verb.'),
         h('div', { class: 'plots' },
-          plot('Grants per second', samples, s => s.grants, n => count(Math.round(n))),
+          plot('Grants per second', samples, s => s.grants, n => count(n < 10 ? Number(n.toPrecision(2)) : Math.round(n))),
           plot('Waiters', samples, s => s.waiters, count),
           status.leader === status.nodeId ? plot('Commit latency', samples, s => s.commit, short) : leaderOnly('Commit latency', status),
           plot('Local fsync', samples, s => s.sync, short),

@@ -1,4 +1,4 @@
-// A local copy of all locks, kept current by events. All views share one watch.
+// A local copy of the locks that a view wants, kept current by events. All views share one watch.
 
 import { Failure, pages, read, serverNow, watch } from './api.js';
 import { milliseconds } from './format.js';
@@ -48,6 +48,7 @@ export class Live {
   full = false; // there are more locks than the cache allows
   version = 0; // incremented on every change
   prefix = ''; // only names with this prefix are cached
+  caching = false; // whether any lock is cached; without that, only the events are followed
   names = []; // sorted
   locks = new Map();
   events = [];
@@ -67,14 +68,17 @@ export class Live {
     };
   }
 
-  /** Loads the locks with a prefix from scratch, for example on startup or after signing in. */
-  start(prefix = '') {
-    this.prefix = prefix;
+  /** Loads the locks with a prefix from scratch. */
+  start(prefix = '', caching = true) {
+    [this.prefix, this.caching] = [prefix, caching];
     this.revision = 0;
     this.#clear();
     this.#setState('loading');
     this.resume();
   }
+
+  /** Loads what the view wants from scratch, on startup or after signing in. */
+  restart() { this.start(this.prefix, this.caching); }
 
   /** Closes the watch, which a hidden page does not need. resume continues from the same revision. */
   pause() { this.#controller?.abort(); }
@@ -121,7 +125,19 @@ export class Live {
 
   /** Ensures that the cache covers the names with a prefix, up to its size limit. */
   want(prefix) {
-    if (!prefix.startsWith(this.prefix) || this.full && prefix !== this.prefix) this.start(prefix);
+    const covers = this.caching && prefix.startsWith(this.prefix) && (!this.full || prefix === this.prefix);
+    if (!covers) this.#select(prefix, true);
+  }
+
+  /** Ensures that the events of all locks are followed, without loading any lock. */
+  wantEvents() {
+    if (this.prefix) this.#select('', false);
+  }
+
+  /** @param {string} prefix @param {boolean} caching */
+  #select(prefix, caching) {
+    [this.prefix, this.caching] = [prefix, caching];
+    if (this.#controller) this.restart(); // otherwise the page is still starting
   }
 
   #setState(state) {
@@ -149,12 +165,13 @@ export class Live {
       this.failure = error;
     }
     let begun = false;
-    for await (const page of pages('locks/list', { prefix: this.prefix })) {
+    for await (const page of pages('locks/list', { prefix: this.prefix, pageSize: this.caching ? 1000 : 1 })) {
       if (signal.aborted) return;
       if (!begun) this.#clear(); // keep showing the stale locks until the first page arrives
       begun = true;
-      for (const lock of page.locks) this.#put(lock, page.revision);
       this.asOf = new Date();
+      if (!this.caching) break; // the call has shown that the caller may read
+      for (const lock of page.locks) this.#put(lock, page.revision);
       this.#changed();
       if (this.full = this.names.length >= maxLocks) break;
     }
@@ -206,6 +223,7 @@ export class Live {
     this.onEvent?.(e);
     this.events.push(e);
     if (this.events.length > 2 * maxEvents) this.events = this.events.slice(-maxEvents);
+    if (!this.caching) return;
     const lock = this.locks.get(e.name) ?? empty(e.name);
     if (e.revision <= lock.revision) return;
     lock.revision = e.revision;

@@ -4,9 +4,10 @@ import { change, pastEvents, read, throttled } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { graph } from './graph.js';
-import { ago, command, count, milliseconds, outcomeText, short, since, nameList } from './format.js';
+import { ago, command, count, milliseconds, outcomeText, short, since, nameList, plural } from './format.js';
 import { holdActions } from './hold.js';
 import { fetched, isMinHoldEvent } from './live.js';
+import { lastOutcome } from './outcome.js';
 import { Timeline } from './timeline.js';
 import { delayText, facts, mark, metadata, more, emptyState, ownerLink, remaining, stateOf, to } from './views.js';
 import { conclusion, culpritsOf, nodesOf, otherBlockers, waitingNote } from './waits.js';
@@ -15,6 +16,7 @@ const leasesPerTick = 20; // holder leases fetched per tick, in rotation
 
 export function lock(app, { name, ...query }) {
   const { live } = app;
+  live.want(name);
   let uncached = null; // the lock, if it is not in the live cache
   let failure = null;
   let refusals;
@@ -68,6 +70,7 @@ export function lock(app, { name, ...query }) {
       return [
         h('nav', { class: 'path', 'aria-label': 'Breadcrumb' }, h('a', { href: '#/locks' }, 'Locks')),
         h('header', { class: 'head' }, h('h1', {}, bdi(name)), h('p', { role: 'status' }, mark(state, stateText(lock)))),
+        lastOutcome(timeline.latest),
         state === 'free' && emptyState('Free', 'This lock is not held. ', lock.lastToken ? `Its last token was ${lock.lastToken}.` : ''),
         state === 'closed' && closedNotice(app, lock),
         refusals && refusalNote(refusals),
@@ -95,9 +98,21 @@ function stateText(lock) {
 
 const nameOr = (name, otherwise) => name ? bdi(name) : otherwise;
 
-const refusalNote = ({ count: n, since: first, lastAt, owner, principal, reason }) => h('p', { class: 'note refusals' },
-  n > 1 ? [`Refused ${count(n)} times in the last `, since(first), ', last '] : 'Refused once, ', ago(lastAt),
-  ' to ', nameOr(owner, 'an unnamed client'), principal && principal !== 'anonymous' && [' (', bdi(principal), ')'], ': ', h('code', {}, reason));
+const refusalCauses = {
+  LOCK_HELD: 'the lock was not free', WAIT_TIMEOUT: 'its wait timed out', PERMISSION_DENIED: 'the policy does not allow the request',
+  RESOURCE_EXHAUSTED: 'a cap or limit was reached', INVALID_ARGUMENT: 'it asked for a longer time than the policy allows',
+  HOLD_LIMIT: "its TTL exceeds the policy's maximum hold time", LIMIT_DISAGREES: 'its limit or slots differ from those of the lock',
+  DEADLOCK: 'waiting would have deadlocked', DEADLOCK_UNKNOWN: 'a deadlock could not be ruled out',
+};
+
+/** A request that finds the lock taken is no warning: that is how the other hosts skip a job. */
+function refusalNote({ count: n, since: first, lastAt, owner, principal, reason }) {
+  const isSkip = reason === 'LOCK_HELD';
+  const who = [nameOr(owner, 'an unnamed client'), principal && principal !== 'anonymous' && [' (', bdi(principal), ')']];
+  return h('p', { class: isSkip ? 'refusals quiet' : 'refusals note' },
+    n > 1 && [`${plural(n, 'request')} did not get the lock in the last `, since(first), '. Most recently, '],
+    who, isSkip ? ' skipped it ' : ' was refused ', ago(lastAt), `, because ${refusalCauses[reason] ?? reason}.`);
+}
 
 /** Explains a closed lock that has no holder, and offers to open it. The token keeps the break from hitting a later holder. */
 function closedNotice(app, { name, lastToken: token, inLockDelay }) {

@@ -128,7 +128,7 @@ export function locks({ live }, filter) {
           live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix'), h('p', {}, openFree)),
         filters('locks', filter, [...nameFields, ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
         items.length ? table({
-          label: 'Locks', items, order: selector.order, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
+          label: 'Locks', layout: 'locks', items, order: selector.order, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
           columns: [['Lock', 'name', 'name'], ['Held by', 'who', 'owner'], ['Token', 'token', 'token'], ['Held for', 'time', 'held'],
             ['Waiters', 'number', 'waiters']],
           onVisible: rows => live.complete(rows.filter(lock => lock.partial)),

@@ -124,7 +124,7 @@ async function authenticate(token) {
 /** Loads the caller's rights and locks. */
 async function start() {
   rights = await read('cluster/who-am-i');
-  app.live.start();
+  app.live.restart();
   open();
 }
 
@@ -183,6 +183,6 @@ addEventListener('keydown', e => {
 });
 
 open();
-resume().catch(() => app.live.start()); // the live cache reports the error
+resume().catch(() => app.live.restart()); // the live cache reports the error
 app.pulse.run();
 setInterval(tick, 1_000);

@@ -7,16 +7,18 @@ const overscan = 10; // extra rows above and below the viewport
 /**
  * Creates a table with one row per item. Each column is [title, class, sort key]. cells returns an item's
  * cells, the first of which must contain a link, and is called only for rendered rows. If set,
- * onVisible is called with the rendered items. The items must already be sorted by order.
+ * onVisible is called with the rendered items. The items must already be sorted by order. layout is the class that
+ * rearranges the cells on a phone.
  */
-export function table({ label, columns, items, key, cells, order, onVisible }) {
+export function table({ label, layout, columns, items, key, cells, order, onVisible }) {
   const height = rowHeight();
   const top = document.querySelector('.list tbody')?.getBoundingClientRect().top ?? 200;
   const first = Math.min(Math.max(Math.floor(-top / height) - overscan, 0), Math.max(items.length - 1, 0));
   const last = Math.min(first + Math.ceil(innerHeight / height) + 2 * overscan, items.length);
   const shown = items.slice(first, last);
   onVisible?.(shown);
-  return h('table', { class: 'list', 'aria-label': label, 'aria-rowcount': items.length + 1, onkeydown: e => move(e, items.length, height) },
+  const classes = layout ? `list stacked ${layout}` : 'list';
+  return h('table', { class: classes, 'aria-label': label, 'aria-rowcount': items.length + 1, onkeydown: e => move(e, items.length, height) },
     h('thead', {}, h('tr', { 'aria-rowindex': 1 }, columns.map(column => heading(column, order)))),
     h('tbody', {},
       gap('above', first * height),

@@ -1,8 +1,9 @@
-// The timeline of a lock: one row per owner, and one bar per acquisition. Closed periods have a row of their own.
+// The timeline of a lock: one row per host, and one bar per acquisition. Closed periods have a row of their own.
 
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { command, count, milliseconds, outcomeText, plural, short } from './format.js';
+import { latestHolds } from './outcome.js';
 import { Period } from './period.js';
 import { address } from './views.js';
 
@@ -25,6 +26,9 @@ const tickSteps = [second, minute].flatMap(unit => [1, 2, 5, 10, 15, 30].map(n =
 const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned', 'delay-ended'];
 
 export class Timeline {
+  /** @type {?{entries: Entry[], since: string}} the lock's last hold, success and failure, whatever the period */
+  latest = null;
+
   #app;
   #name;
   #period;
@@ -103,7 +107,8 @@ export class Timeline {
     this.#nextRefresh = Infinity;
     const period = this.#period, start = period.start(now);
     try {
-      const history = await recentHistory(this.#name, Math.max(this.#narrowedTo, start), period.end);
+      const latest = latestHolds(this.#name).then(found => { this.latest = found ?? this.latest; });
+      const history = await recentHistory(this.#name, Math.max(this.#narrowedTo, start), period.end).finally(() => latest);
       if (period !== this.#period) return;
       this.#history = history;
       this.#narrowedTo = history.from > start ? history.from : 0;
@@ -208,6 +213,9 @@ function segments(bar) {
   return parts;
 }
 
+/** Removes the process ID from an owner in the clients' default form, HOST:PID. @type {(owner: string) => string} */
+const hostOf = owner => owner.replace(/(?<=.):\d+$/, '');
+
 /** Assigns each entry to a row, and to a lane in it. @type {(history: History, now: number) => {rows: Row[], bars: Bar[], crowded: boolean}} */
 function layOut({ entries, gaps }, now) {
   const ids = new Set();
@@ -223,7 +231,7 @@ function layOut({ entries, gaps }, now) {
   const owners = new Map();
   for (const e of entries) {
     const bar = newBar(`${e.holdAtLeast ? 'closed' : 'entry'}-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
-    const owner = e.owner || e.principal;
+    const owner = hostOf(e.owner) || e.principal;
     bars.push(bar);
     if (e.counted) counted.push(bar);
     else if (e.holdAtLeast) closed.push(bar);

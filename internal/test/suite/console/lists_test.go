@@ -41,9 +41,9 @@ func TestSortAndSearch(t *testing.T) {
 
 // TestLongTextOnPhone checks which end of a name and of an owner remains visible.
 func TestLongTextOnPhone(t *testing.T) {
-	const name = "payments/settlement/europe/batch-0042"
+	const name = "payments/settlement/europe/germany/hamburg/batch-0042"
 	n := serve(t).ready()
-	n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": "settlement-worker-7d9f8b6c5d-x2k9p:1", "metadata": object{"value": "x"}}, "")
+	n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": "payments-europe-settlement-worker-7d9f8b6c5d-x2k9p:1", "metadata": object{"value": "x"}}, "")
 	p := openPage(t, n, "#/")
 	p.size(360, 800)
 	const visibleEnd = `(link => {

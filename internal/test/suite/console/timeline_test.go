@@ -221,6 +221,10 @@ func serveFakeHistory(t *testing.T, n *node, entries []fakeEntry, gaps ...object
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Date", fakeNow.UTC().Format(http.TimeFormat))
+		if r.FormValue("filter") != "" { // the server has no history, so the page shows no outcomes
+			proxy.ServeHTTP(w, r)
+			return
+		}
 		f.with(func() { f.requests = append(f.requests, r.URL) })
 		if r.URL.Path == "/v1/locks/history" {
 			f.with(func() { f.answer(w, r) })
@@ -290,7 +294,7 @@ func TestAccessibilityOfTimeline(t *testing.T) {
 		{"nightly:19238", 0, 7*h + 40*m, 4*h + 25*m, object{"cause": "force-released", "by": "maria", "byPrincipal": "cert:ops"}},
 		{"billing-2:4712", 7 * h, 4*h + 25*m, 3 * h, behind("nightly:19238", 7)},
 		{"support:2210", 6*h + 45*m, 0, 5*h + 45*m, behind("nightly:19238", 7)},
-		{"billing-1:4711", 0, 2 * h, 10 * m, nil},
+		{"billing-1:5310", 0, 2 * h, 10 * m, object{"outcome": object{"detail": "exit 1"}}},
 	}, object{"since": fakeNow.Add(-11 * h), "until": fakeNow.Add(-10 * h)})
 	p := openPage(t, f.node, "#/lock/invoices")
 	bars := p.bars("^48,210 short holds .* only counted them")
@@ -298,6 +302,7 @@ func TestAccessibilityOfTimeline(t *testing.T) {
 	if len(bars) != 11 || bars[2].Row != bars[3].Row || bars[3].Top-bars[2].Top < 14 || bars[4].Row != "counted" || bars[4].Parts["counted"].Right == 0 || bars[0].Parts["held"].Left != 0 {
 		t.Fatalf("got the bars %v", bars)
 	}
+	p.waitForAll(".owner", "billing-1,billing-2,reports,nightly,support,counted")
 	tick := get(p, chromedp.Evaluate[float64](`(() => {
 		const left = e => e.getBoundingClientRect().left;
 		return left([...document.querySelectorAll('.axis span')].find(e => e.textContent === '06:00')) - left(document.querySelector('.axis')) })()`))
@@ -455,5 +460,6 @@ func TestOutcomeAndRefusals(t *testing.T) {
 		t.Fatal(err)
 	}
 	response.Body.Close()
-	p.waitForText("to " + markup + ": LOCK_HELD")
+	p.waitFor(fmt.Sprintf("document.querySelector('.refusals.quiet').textContent.startsWith(%q)", markup+" skipped it"))
+	p.waitForAll(".outcomes dt + dd", "failed: "+markup+",none recorded")
 }
