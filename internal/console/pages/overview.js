@@ -1,9 +1,13 @@
-// The overview: the longest waits, the most contended locks and recent losses.
+// The overview: what needs attention, the longest waits, the most contended locks and recent losses.
 
-import { recentRevisions, replay } from './api.js';
+import { pages, recentRevisions, replay } from './api.js';
+import { attention, failedLocks } from './attention.js';
 import { bdi, h } from './dom.js';
 import { ago, count, plural, since } from './format.js';
+import { Groups } from './groups.js';
+import { fetched } from './live.js';
 import { section } from './lock.js';
+import { Poll } from './poll.js';
 import { delayText, emptyState, loadingState, mark, ownerLink, stateOf, to } from './views.js';
 
 /**
@@ -14,6 +18,7 @@ import { delayText, emptyState, loadingState, mark, ownerLink, stateOf, to } fro
 
 const maxRows = 6; // per ranking
 const maxLosses = 20;
+const maxAwaited = 10_000; // locks with waiters that are ranked
 const maxCounted = 10_000; // locks whose recent waits are counted
 const silence = 3_000; // ms after which a replay looks finished: the server does not report final revisions that concern no lock
 const earlierRevisions = 100_000; // replayed per request to look further back
@@ -46,7 +51,6 @@ class Activity {
   constructor(live, paint) {
     this.#from = live.revision + 1;
     this.#paint = paint;
-    live.onEvent = e => this.#add(e);
     this.extend(recentRevisions);
   }
 
@@ -59,7 +63,7 @@ class Activity {
     this.#from -= revisions;
     this.hasEarlier = this.#from > 1;
     const addAll = events => {
-      for (const e of events) this.#add(e);
+      for (const e of events) this.add(e);
       this.#loadingUntil = performance.now() + silence;
       this.#paint();
     };
@@ -76,7 +80,7 @@ class Activity {
   close() { this.#controller.abort(); }
 
   /** @param {LockEvent} e */
-  #add(e) {
+  add(e) {
     this.since = Math.min(this.since, Date.parse(e.time) || Infinity);
     if (e.kind === 'ended' && e.cause !== 'released') {
       this.lossCount++;
@@ -88,67 +92,91 @@ class Activity {
   }
 }
 
-/** Returns the locks whose first waiter has waited longest, and those with the most waiters. @type {(live: Live, queued?: Map<string, number>) => any} */
-function rankLocks(live, queued = new Map()) {
+/** Returns the locks that have waiters, by name. It stops once it has more than maxAwaited. @type {() => Promise<Map<string, any>>} */
+async function awaitedLocks() {
+  const found = new Map();
+  for await (const { locks } of pages('locks/list', { waiting: true })) {
+    for (const lock of locks) if (lock.waiterCount) found.set(lock.name, fetched(lock)); // an older leader ignores the filter
+    if (found.size > maxAwaited) break;
+  }
+  return found;
+}
+
+/**
+ * Returns the locks whose first waiter has waited longest, and those with the most waiters.
+ * @type {(awaited: Map<string, any>, queued?: Map<string, number>) => any}
+ */
+function rankLocks(awaited, queued = new Map()) {
   const longest = [], contended = [];
   const byContention = (a, b) => b.waiting - a.waiting || b.queued - a.queued;
-  let awaited = 0;
-  for (const lock of live.locks.values()) {
-    if (!lock.waiterCount) continue;
-    awaited++;
+  for (const lock of awaited.values()) {
     const [waiter] = lock.waiters;
     if (waiter) rank(longest, { lock, waiter, start: Date.parse(waiter.since) }, (a, b) => a.start - b.start);
     rank(contended, { name: lock.name, waiting: lock.waiterCount, queued: queued.get(lock.name) ?? 0 }, byContention);
   }
   for (const [name, n] of queued) {
-    if (!live.get(name)?.waiterCount) rank(contended, { name, waiting: 0, queued: n }, byContention);
+    if (!awaited.has(name)) rank(contended, { name, waiting: 0, queued: n }, byContention);
   }
-  return { longest, contended, awaited };
+  return { longest, contended };
 }
 
-/** @param {{live: Live, paint: () => void}} app */
-export function overview({ live, paint }) {
-  live.want('');
+/** @param {{live: Live, pulse: {status: any}, paint: () => void}} app */
+export function overview({ live, pulse, paint }) {
+  live.wantEvents();
   /** @type {?Activity} */
   let activity = null;
-  let source, version, ranked; // the map of locks that the activity belongs to, and the last ranking with its live version
-  const close = () => {
-    activity?.close();
-    activity = live.onEvent = null;
-  };
+  let source, ranked; // the map of locks that the activity belongs to, and the ranking unless it is out of date
   const changed = () => {
-    version = undefined;
+    ranked = null;
     paint();
+  };
+  const groupSource = new Groups(live);
+  const awaited = new Poll(awaitedLocks, 1_000, changed), groups = new Poll(() => groupSource.read(), 3_000, paint);
+  const failed = new Poll(failedLocks, 5_000, paint); // a History call can make the server sync its disk
+  live.onEvent = e => {
+    activity?.add(e);
+    groupSource.observe(e);
+  };
+  const endActivity = () => {
+    activity?.close();
+    activity = null;
   };
   return {
     title: 'Overview',
-    command: 'distlock lock ls --waiting',
-    close,
+    get command() { return failed.failure?.reason === 'NO_HISTORY' ? 'distlock lock ls --waiting' : 'distlock lock history --failed'; },
+    close() {
+      endActivity();
+      live.onEvent = null;
+    },
     render() {
-      if (source !== live.locks) close(); // the cache was reloaded, so events were missed
+      if (source !== live.locks) endActivity(); // the cache was reloaded, so events were missed
       if (!activity && live.state === 'live') [activity, source] = [new Activity(live, changed), live.locks];
-      if (version !== live.version) [version, ranked] = [live.version, rankLocks(live, activity?.queued)];
-      const loading = !live.locks.size && loadingState(live);
-      const none = text => h('p', { class: 'quiet' }, live.read ? text : 'Loading locks');
+      if (live.read) for (const poll of [failed, awaited, groups]) poll.tick(); // the watch must start first, so that no change is missed
+      ranked ??= rankLocks(awaited.value ?? new Map(), activity?.queued);
+      const loading = !awaited.value && loadingState(live), locks = pulse.status?.locks;
+      const none = text => h('p', { class: 'quiet' }, awaited.failure ? `Unavailable: ${awaited.failure.message}.` : awaited.value ? text : 'Loading locks');
+      const isUnused = locks === 0 && !failed.value?.entries.length;
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Overview'), h('p', { role: 'status' }, !loading && totals(live, ranked.awaited))),
+        h('header', { class: 'head' }, h('h1', {}, 'Overview'), h('p', { role: 'status' }, awaited.value && locks >= 0 && totals(locks, awaited.value.size))),
         loading || [
-          live.read && !live.locks.size && emptyState('No locks', 'Acquire one to see it here: ', h('code', {}, 'distlock lock acquire demo --ttl 1m')),
+          attention(failed, groups),
+          isUnused && emptyState('No locks', 'Acquire one to see it here: ', h('code', {}, 'distlock lock acquire demo --ttl 1m')),
           h('div', { class: 'halves' },
             section('Longest waits', rows(ranked.longest.map(waitRow)) || none('No client is waiting.')),
             section('Most contended locks', rows(ranked.contended.map(contentionRow)) || none('No lock has had a queue recently.'))),
-          section('Recent losses', activity ? losses(activity) : none(`Unavailable: ${live.failure?.message}.`)),
+          section('Recent losses', activity ? losses(activity)
+            : h('p', { class: 'quiet' }, live.failure ? `Unavailable: ${live.failure.message}.` : 'Loading events')),
         ],
       ];
     },
   };
 }
 
-/** @type {(live: Live, awaited: number) => unknown[]} */
-const totals = (live, awaited) => [
-  h('a', { href: to.locks() }, plural(live.locks.size, 'lock')), ', ',
-  h('a', { href: to.locks({ waiting: 'yes', sort: '-waiters' }) }, `${count(awaited)} with waiters`),
-  !live.read && ', loading more', live.full && '; the cluster has more than this page can rank',
+/** @type {(locks: number, awaited: number) => unknown[]} */
+const totals = (locks, awaited) => [
+  h('a', { href: to.locks() }, plural(locks, 'lock')), ', ',
+  h('a', { href: to.locks({ waiting: 'yes', sort: '-waiters' }) }, `${awaited > maxAwaited ? 'at least ' : ''}${count(awaited)} with waiters`),
+  awaited > maxAwaited && '; only the first of those by name are ranked',
 ];
 
 const rows = items => items.length > 0 && h('ol', { class: 'ranking' }, items);

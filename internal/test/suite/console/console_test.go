@@ -879,6 +879,7 @@ func TestAccessibility(t *testing.T) {
 	n.seedShop()
 	n.hold("exports/daily", "exports-29471520-x7k2p:1")
 	n.call("locks/force-release", object{"name": "exports/daily", "by": "maria"}, "")
+	n.seedJobs()
 	p := openPage(t, n, "#/locks")
 	if *shots != "" {
 		ctx, cancel := context.WithCancel(p.ctx)
@@ -889,7 +890,7 @@ func TestAccessibility(t *testing.T) {
 		time.Sleep(time.Minute)
 	}
 	for _, view := range []struct{ at, says, shot string }{
-		{"#/overview", "1 loss in the last", "overview"},
+		{"#/overview", "Needs attention (3)", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
 		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "The chain ends at", "lock"}, {"#/cluster", "Limits", "cluster"},
 		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
 		{"#/locks?owner=billing-1:4711", "holding", ""},

@@ -41,11 +41,12 @@ func TestOverview(t *testing.T) {
 	n.call("locks/release", object{"name": "released", "token": n.hold("released", "alice")}, "")
 
 	p := openPage(t, n, "")
-	const waits, contended, losses = ".halves > :first-child li > a", ".halves > :last-child li > a", "main > section li > a"
+	const waits, contended, losses = ".halves > :first-child li > a", ".halves > :last-child li > a", "main > section:last-child li > a"
 	p.waitForAll(waits, "oldest,busy")
 	p.waitForAll(contended, "busy,oldest,past")
 	p.waitForAll(losses, "broken")
 	p.waitForText("1 loss in the last")
+	p.waitForText("Failed jobs and lost holds are not listed here, because this server keeps no lock history")
 	p.waitForText("force-released by <b>maria")
 
 	n.call("locks/acquire", object{"names": []string{"expires"}, "ttl": "500ms"}, "")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"flag"
+	"fmt"
 	"image"
 	"image/color"
 	"image/png"
@@ -84,6 +85,22 @@ func (n *node) generateLoad(ctx context.Context) {
 			n.try("locks/release", map[string]any{"name": "imports/asia", "token": hold["token"]})
 		}
 		time.Sleep(time.Duration(rand.IntN(40)) * time.Millisecond)
+	}
+}
+
+// seedJobs creates a job that has begun to fail, and a group of workers with a failing item.
+func (n *node) seedJobs() {
+	for i, owner := range []string{"app-1:2210", "app-2:3107", "app-1:2954", "app-2:3811"} {
+		n.runJob("jobs/report", owner, i < 2)
+		if *shots != "" {
+			time.Sleep(3 * time.Second) // spreads the runs over the timeline
+		}
+	}
+	for i, owner := range []string{"outbox-7d9f8b6c5d-x2k9p:1", "outbox-7d9f8b6c5d-qw4zt:1"} {
+		lease := n.call("leases/grant", object{"ttl": "10m", "owner": owner}, "")["leaseId"]
+		metadata := []object{{}, {"distlock.failing": "TimeoutError"}}[i]
+		names := []string{fmt.Sprintf("outbox/workers/%d/2-0000000a", i+1), fmt.Sprint("outbox/items/", i)}
+		n.call("locks/acquire", object{"names": names, "leaseId": lease, "metadata": metadata}, "")
 	}
 }
 
