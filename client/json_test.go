@@ -17,6 +17,9 @@ import (
 // pageToken matches the one field that the client omits, because it fetches all pages.
 var pageToken = regexp.MustCompile(`"nextPageToken":"[^"]*",`)
 
+// repeatedFilter matches a field that the client only checks against its request.
+var repeatedFilter = regexp.MustCompile(`,"filter":"[a-z]*"`)
+
 // TestJSONMatchesGateway checks that the client's types marshal to the same JSON as the HTTP
 // gateway produces for the corresponding messages, whichever fields are set.
 func TestJSONMatchesGateway(t *testing.T) {
@@ -44,6 +47,7 @@ func TestJSONMatchesGateway(t *testing.T) {
 		fillIn(full.ProtoReflect(), &n)
 		for what, m := range map[string]proto.Message{"empty": try.msg, "full": full} {
 			want := pageToken.ReplaceAll(gateway.Marshal(m), nil)
+			want = repeatedFilter.ReplaceAll(want, nil)
 			got, err := json.Marshal(try.convert(m))
 			if err != nil {
 				t.Fatal(err)
