@@ -68,7 +68,9 @@ func scrapeAllMetrics(t *testing.T) string {
 
 // scrapeIncidentMetrics returns the metrics that need several members, a principal at its cap, or a token that expires.
 func scrapeIncidentMetrics() string {
-	status := func() metrics.Status { return metrics.Status{Peers: []metrics.Peer{{}}, Caps: []metrics.Cap{{}}, Tokens: []metrics.Token{{}}} }
+	status := func() metrics.Status {
+		return metrics.Status{Peers: []metrics.Peer{{}}, Caps: []metrics.Cap{{}}, Tokens: []metrics.Token{{}}}
+	}
 	w := httptest.NewRecorder()
 	metrics.New(metrics.Config{Status: status}).Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?distlock_(peer|cap|token)_.*\n`).FindAllString(w.Body.String(), -1), "")
