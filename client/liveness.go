@@ -15,7 +15,7 @@ const maxLateTicks, lateMargin = 4, 50 * time.Millisecond // see awaitTick
 
 // circumstances requires cs.mu.
 func (cs *connections) circumstances(isConnected bool) circumstances {
-	return circumstances{shortestTTL: time.Duration(cs.shortestTTL.Load()), sawSilence: cs.sawSilence, isConnected: isConnected}
+	return circumstances{shortestTTL: time.Duration(cs.shortestTTL.Load()), sawSilence: cs.sawSilence, isConnected: isConnected, isLone: cs.loneTarget}
 }
 
 // watchLiveness makes calls leave a silent server, until Close. A server may stop without closing its

@@ -100,6 +100,8 @@ func (c *ruleCase) applyToSilence(event string, d time.Duration, ticks int) (act
 		c.circumstances.shortestTTL = d
 	case "connected", "dialing":
 		c.circumstances.isConnected = event == "connected"
+	case "lone":
+		c.circumstances.isLone = true
 	case "saw-silence":
 		c.circumstances.sawSilence = true
 	case "interval":

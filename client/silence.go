@@ -25,6 +25,7 @@ type circumstances struct {
 	shortestTTL time.Duration // of any lease so far, or 0
 	sawSilence  bool          // a connected server has gone silent since the last success
 	isConnected bool
+	isLone      bool // the user gave one endpoint, which may be a load balancer
 }
 
 // tickInterval is a quarter of the silence timeout. distlock run stops its command a quarter of the TTL
@@ -85,7 +86,7 @@ func (s *silence) redial(unanswered time.Duration, c circumstances) bool {
 		wait = max(wait, c.shortestTTL/4)
 	case c.isConnected:
 		wait = 0
-	case timeout < maxPatience: // the first tries must fit into a short TTL
+	case c.isLone && timeout < maxPatience: // the first tries must fit into a short TTL
 		wait /= 2
 	}
 	if unanswered < wait {

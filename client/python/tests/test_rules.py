@@ -32,7 +32,7 @@ class Case:
     """The objects of one case. Each apply method returns the action, or None if there is none."""
 
     def __init__(self) -> None:
-        self.silence, self.circumstances = Silence(), Circumstances(math.inf, saw_silence=False, is_connected=True)
+        self.silence, self.circumstances = Silence(), Circumstances(math.inf, saw_silence=False, is_connected=True, is_lone=False)
         self.choice: Optional[Choice[Endpoint]] = None
         self.limits = {"dial": DialLimit(MAX_DIAL_PAUSE), "rebalance": DialLimit(MAX_REBALANCE_PAUSE)}
 
@@ -56,6 +56,7 @@ class Case:
         changes = {
             "ttl": {"shortest_ttl": seconds},
             "saw-silence": {"saw_silence": True},
+            "lone": {"is_lone": True},
             "connected": {"is_connected": True},
             "dialing": {"is_connected": False},
         }

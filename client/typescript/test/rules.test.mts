@@ -37,6 +37,7 @@ function silenceEvents(): Events {
     ttl: ([ttl]) => void (circumstances.shortestTtl = Number(ttl)),
     connected: () => void (isConnected = true),
     dialing: () => void (isConnected = false),
+    lone: () => void (circumstances.isLone = true),
     "saw-silence": () => void (circumstances.sawSilence = true),
     interval: () => circumstances.tickInterval,
     heard: () => silence.restart(),

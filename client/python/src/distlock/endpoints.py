@@ -128,7 +128,7 @@ class Endpoints(Choice[Endpoint]):
 
     def circumstances(self, connection: Connection) -> Circumstances:
         """Returns what Silence needs to know about the client and a connection."""
-        return Circumstances(self.shortest_ttl, self.saw_silence, connection.is_established)
+        return Circumstances(self.shortest_ttl, self.saw_silence, connection.is_established, self._is_lone)
 
     def pick(self) -> Connection:
         """Returns the connection for the next attempt."""

@@ -15,6 +15,7 @@ class Circumstances(NamedTuple):
     shortest_ttl: float  # of any lease so far, or infinity
     saw_silence: bool  # a connected server has gone silent since the last success
     is_connected: bool
+    is_lone: bool  # the user gave one endpoint, which may be a load balancer
 
 
 class Step(enum.Enum):
@@ -76,14 +77,14 @@ class Silence:
         After a restart, thousands of clients may be queued for a handshake, and dialing again would slow down all of them.
         But once a server has gone silent, a load balancer may have led the handshake to it too.
         """
-        ttl, saw_silence, is_connected = circumstances
+        ttl, saw_silence, is_connected, is_lone = circumstances
         timeout = max(TICKS * tick_interval(ttl), self._patience)
         wait = timeout / 2
         if not saw_silence:
             wait = max(wait, ttl / 4 if ttl < math.inf else 0)
         elif is_connected:
             wait = 0
-        elif timeout < MAX_PATIENCE:  # the first tries must fit into a short TTL
+        elif is_lone and timeout < MAX_PATIENCE:  # the first tries must fit into a short TTL
             wait /= 2
         if unanswered < wait:
             return False

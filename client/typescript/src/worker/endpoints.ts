@@ -36,6 +36,7 @@ export class Endpoints<E extends Candidate> extends Choice<E> {
     this.#hosts = hosts;
     this.#circumstances = circumstances;
     this.#create = create;
+    circumstances.isLone = hosts.length === 1;
   }
 
   /** Adds an endpoint for each new address that a lookup has found, and returns all endpoints. */
@@ -57,7 +58,7 @@ export class Endpoints<E extends Candidate> extends Choice<E> {
     for (const endpoint of this.failOver()) endpoint.check();
     // A lone host may be a load balancer, which picks a member for each connection.
     const hasNoLeader = failure.reason === "NOT_LEADER" && !this.isUntried;
-    if (hasNoLeader && this.#hosts.length === 1 && this.#rebalances.allow(now())) failed.closeIdle(Infinity);
+    if (hasNoLeader && this.#circumstances.isLone && this.#rebalances.allow(now())) failed.closeIdle(Infinity);
   }
 
   /** Ends a round of failures. */

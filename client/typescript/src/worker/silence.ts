@@ -15,6 +15,8 @@ export class Circumstances {
   shortestTtl = Infinity;
   /** A server has gone silent since the last success, so much of a lease may be used up. */
   sawSilence = false;
+  /** The user gave one endpoint, which may be a load balancer. */
+  isLone = false;
 
   /** The silence timeout of a server that has not proved slow. */
   get timeout(): number {
@@ -50,10 +52,10 @@ export class Patience {
 
   /** Reports whether to replace a connection whose probe has been unanswered for some time, and if so doubles the timeout. */
   redial(unanswered: number, isConnected: boolean): boolean {
-    const { sawSilence, shortestTtl } = this.circumstances;
+    const { sawSilence, shortestTtl, isLone } = this.circumstances;
     const timeout = this.timeout(true);
     let wait = timeout / 2;
-    if (sawSilence && timeout < MAX_PATIENCE) wait /= 2; // the first tries must fit into a short TTL
+    if (sawSilence && isLone && timeout < MAX_PATIENCE) wait /= 2; // the first tries must fit into a short TTL
     if (sawSilence && isConnected) wait = 0;
     if (!sawSilence && shortestTtl < Infinity) wait = Math.max(wait, shortestTtl / 4); // thousands of clients may be reconnecting
     if (unanswered < wait) return false;

@@ -241,7 +241,7 @@ final class Servers {
     }
 
     synchronized Silence.Circumstances circumstances(boolean isConnected) {
-        return new Silence.Circumstances(shortestTtl, sawSilence, isConnected);
+        return new Silence.Circumstances(shortestTtl, sawSilence, isConnected, routes.configured().size() == 1);
     }
 
     synchronized boolean isCurrent(Route route) {

@@ -25,8 +25,11 @@ final class Silence {
         SWITCH
     }
 
-    /** {@code shortestTtl} is NEVER without a lease. {@code sawSilence} means that a connected server has gone silent since the last success. */
-    record Circumstances(long shortestTtl, boolean sawSilence, boolean isConnected) {}
+    /**
+     * {@code shortestTtl} is NEVER without a lease. {@code sawSilence} means that a connected server has gone silent since the last success.
+     * {@code isLone} means that the user gave one endpoint, which may be a load balancer.
+     */
+    record Circumstances(long shortestTtl, boolean sawSilence, boolean isConnected, boolean isLone) {}
 
     /** How long nothing has arrived while a call has waited. */
     private long quiet;
@@ -82,7 +85,7 @@ final class Silence {
             wait = Math.max(wait, ttl == LeaseClock.NEVER ? 0 : ttl / 4);
         } else if (circumstances.isConnected) {
             wait = 0;
-        } else if (timeout < MAX_PATIENCE) { // the first tries must fit into a short TTL
+        } else if (circumstances.isLone && timeout < MAX_PATIENCE) { // the first tries must fit into a short TTL
             wait /= 2;
         }
         if (unanswered < wait) {

@@ -64,6 +64,7 @@ class RulesTest {
         private Choice<Integer> choice;
         private long ttl = LeaseClock.NEVER;
         private boolean sawSilence;
+        private boolean isLone;
         private boolean isConnected = true;
 
         /** Returns the action, or an empty string for an event that has none. */
@@ -87,6 +88,7 @@ class RulesTest {
             switch (event) {
                 case "ttl" -> ttl = time(args);
                 case "connected", "dialing" -> isConnected = event.equals("connected");
+                case "lone" -> isLone = true;
                 case "saw-silence" -> sawSilence = true;
                 case "heard" -> silence.restart();
                 case "checked" -> silence.checked(time(args));
@@ -122,7 +124,7 @@ class RulesTest {
         }
 
         private Silence.Circumstances circumstances() {
-            return new Silence.Circumstances(ttl, sawSilence, isConnected);
+            return new Silence.Circumstances(ttl, sawSilence, isConnected, isLone);
         }
 
         private static long time(List<String> args) {
