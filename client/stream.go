@@ -36,11 +36,12 @@ const (
 // permanently: every pending attempt gets that error, and the next operation opens a new
 // stream. Each stream has one goroutine that sends and one that receives.
 type stream struct {
-	conn    *connection
-	cluster *cluster // the cluster that all its operations target
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wake    chan struct{} // buffer of one; signals that there is something to send
+	conn      *connection
+	cluster   *cluster // the cluster that all its operations target
+	ctx       context.Context
+	cancel    context.CancelFunc
+	wake      chan struct{} // buffer of one; signals that there is something to send
+	hasServed bool          // a leader has responded on it; only the receiving goroutine sets it
 
 	// Pools of response channels and timers. Attempts use timers because a context with a
 	// deadline costs five times as much. The pools are per stream, so that a client in a
@@ -146,6 +147,7 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 			return err
 		}
 		s.conn.received.Add(1)
+		s.hasServed = s.hasServed || isAuthoritative(msg)
 		if clusterID = cmp.Or(msg.GetClusterId(), clusterID); clusterID != "" && isAuthoritative(msg) {
 			cs.observeCluster(s.cluster, clusterID)
 			clusterID = ""
@@ -180,7 +182,7 @@ func (s *stream) receive(rpc grpc.BidiStreamingClient[pb.MultiplexRequest, pb.Mu
 // end closes the stream and fails all pending operations.
 func (s *stream) end(err error) {
 	s.conn.stream.CompareAndSwap(s, nil)
-	if toError(err).Reason == reason.NotLeader {
+	if s.hasServed && toError(err).Reason == reason.NotLeader { // a leader has stepped down
 		s.conn.pool.lostStream.Store(true)
 		s.conn.pool.events.leaderMoved()
 	}

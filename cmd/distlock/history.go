@@ -24,7 +24,7 @@ type historyFlags struct {
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use: "history NAME | PREFIX/ | --at TIME [PREFIX] | --failed [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
+		Use: "history NAME | PREFIX/ | (--at TIME | --failed) [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
 		Long: `List the holds, waits and closed periods of a lock, oldest first. A name that
 ends in / selects all locks under it. With --at, show who held and who waited
 for each lock under PREFIX at that time, and which locks were closed.
