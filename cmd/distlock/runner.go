@@ -182,7 +182,7 @@ func (r *runner) finish(c *client.Client, lock *client.Lock, result supervise.Re
 	if errors.Is(cause, client.ErrInDoubt) { // the command has not run since the deadline
 		cause = nil
 	}
-	recall, recalled := lock.Recall()
+	_, recalled := lock.Recall()
 	if cause != nil || result.Killed {
 		// Work that the command started may still be in flight. Let the lock expire instead of
 		// releasing it, so that its lock-delay applies.
@@ -196,15 +196,8 @@ func (r *runner) finish(c *client.Client, lock *client.Lock, result supervise.Re
 	if !endangered && !r.hasMinHold && !r.waitAtLeast(lock, granted) {
 		return r.exit(result)
 	}
-	timeout := 3 * time.Second
-	switch {
-	case endangered && !lock.Ending(): // the servers are probably unreachable, and the lock will expire soon anyway
-		timeout = 500 * time.Millisecond
-	case recall.ToLeaseID != 0: // otherwise the successor waits a full TTL and may be overtaken
-		timeout = r.timeout
-	}
 	lock.SetOutcome(outcomeOf(result, endangered, lock.Ending()))
-	err := r.release(lock, timeout)
+	err := r.release(lock, r.releaseTimeout(lock, endangered))
 	var lost *client.LostError
 	switch {
 	case endangered && (errors.As(err, &lost) || errors.Is(err, client.ErrNotHeld)):
@@ -218,6 +211,17 @@ func (r *runner) finish(c *client.Client, lock *client.Lock, result supervise.Re
 		r.waitWhileClosed(c, lock, granted)
 	}
 	return r.exit(result)
+}
+
+// releaseTimeout returns how long to wait for a server to acknowledge the release.
+func (r *runner) releaseTimeout(lock *client.Lock, endangered bool) time.Duration {
+	switch recall, _ := lock.Recall(); {
+	case endangered && !lock.Ending(): // the servers are probably unreachable, and the lock will expire soon anyway
+		return 500 * time.Millisecond
+	case recall.ToLeaseID != 0: // otherwise the successor waits a full TTL and may be overtaken
+		return r.timeout
+	}
+	return 3 * time.Second
 }
 
 // outcomeOf says how the command ended. A command that had to be stopped has failed, whatever its exit code.

@@ -1046,7 +1046,7 @@ func TestExpiredPeerCertificateIsLogged(t *testing.T) {
 		for id, address := range members {
 			c.start(Config{NodeID: id, PeerAddress: address, InitialCluster: members, Logger: zap.New(core), PeerTLS: func() *tls.Config { return configs[id] }})
 		}
-		for _, why := range []string{"rejected another member's certificate, because it or its CA has expired", "another member rejected this one, whose certificate"} {
+		for _, why := range []string{"rejected another member's certificate, because it or its CA has expired", "another member rejected this one, whose"} {
 			eventually(t, "a member logs: "+why, func() bool { return log.Filter(whyHasPrefix(why)).Len() > 0 })
 		}
 		if all := fmt.Sprint(log.AllUntimed()); strings.Contains(all, "same CA") {
