@@ -248,6 +248,8 @@ func (w *worker) listAndWatch(ctx context.Context) error {
 			w.update(func() { view.Granted(e.Name, e.LeaseID) })
 		case e.Kind == EventQueued:
 			w.update(func() { view.Queued(e.Name, e.LeaseID) })
+		case e.Kind == EventEnded && e.Cause == CauseExpired:
+			w.update(func() { view.Expired(e.Name, e.LeaseID) })
 		case e.Kind == EventEnded, e.Kind == EventAbandoned:
 			w.update(func() { view.Left(e.Name, e.LeaseID) })
 		}

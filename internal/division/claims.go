@@ -54,8 +54,25 @@ func (p *Planner) Choose(v *View, list List, requested []string, now time.Time) 
 			items = append(items, item)
 		}
 	}
+	for _, item := range p.reclaims(v, peers) {
+		if isSettled && list.Has(item) && !v.InLine(item, p.Lease) {
+			items = append(items, item)
+		}
+	}
 	slices.Sort(items)
-	return items, !isSettled || len(p.waiting) > 0
+	return slices.Compact(items), !isSettled || len(p.waiting) > 0
+}
+
+// reclaims returns the items that this member should take out of a crash loop, in which each process inherits them
+// from the last. After two expiries, an item goes to one of the peers that joined before its last holder.
+func (p *Planner) reclaims(v *View, peers []uint64) (items []string) {
+	for item, e := range v.expiries {
+		older, _ := slices.BinarySearch(peers, e.lease)
+		if e.count >= 2 && older > 0 && peers[crc32.ChecksumIEEE([]byte(item))%uint32(older)] == p.Lease {
+			items = append(items, item)
+		}
+	}
+	return items
 }
 
 // rescues returns the items that have waited too long for their planned owners, and that this member should take instead.

@@ -64,6 +64,11 @@ func (e *example) apply(event string, args []string) (result string) {
 		for _, item := range args[1:] {
 			record(g.ItemLock(item), first)
 		}
+	case "dies":
+		e.view.Expired(g.MemberLock(first, e.lists[first]), first)
+		for _, item := range args[1:] {
+			e.view.Expired(g.ItemLock(item), first)
+		}
 	case "at":
 		e.now = time.Unix(int64(first), 0)
 	case "step":

@@ -4,14 +4,21 @@ import "slices"
 
 // View is what one worker knows about its group. It may be out of date.
 type View struct {
-	group   Group
-	lines   map[string][]uint64 // by item: the lease that holds it, if any, and then those that wait
-	members map[string]Member   // by lock name; a worker has two while it changes its list
+	group    Group
+	lines    map[string][]uint64 // by item: the lease that holds it, if any, and then those that wait
+	members  map[string]Member   // by lock name; a worker has two while it changes its list
+	expiries map[string]expiries // by item
+}
+
+// expiries describes the holds of an item that have expired in a row, each under a newer lease.
+type expiries struct {
+	count int
+	lease uint64 // of the last one
 }
 
 // NewView returns the view of a group without locks.
 func NewView(g Group) *View {
-	return &View{group: g, lines: make(map[string][]uint64), members: make(map[string]Member)}
+	return &View{group: g, lines: make(map[string][]uint64), members: make(map[string]Member), expiries: make(map[string]expiries)}
 }
 
 // Granted records that a lease holds a lock.
@@ -21,6 +28,9 @@ func NewView(g Group) *View {
 func (v *View) Granted(lock string, lease uint64) {
 	if item, ok := v.group.Item(lock); ok {
 		v.lines[item] = slices.Insert(without(v.lines[item], lease), 0, lease)
+		if lease < v.expiries[item].lease {
+			delete(v.expiries, item)
+		}
 	} else if m, ok := ParseMember(lock); ok && m.Group == v.group && m.Lease == lease {
 		v.members[lock] = m
 	}
@@ -45,6 +55,14 @@ func (v *View) Left(lock string, lease uint64) {
 	v.lines[item] = without(v.lines[item], lease)
 	if len(v.lines[item]) == 0 {
 		delete(v.lines, item)
+	}
+}
+
+// Expired is Left for a hold whose lease has expired.
+func (v *View) Expired(lock string, lease uint64) {
+	v.Left(lock, lease)
+	if item, ok := v.group.Item(lock); ok && lease > v.expiries[item].lease {
+		v.expiries[item] = expiries{v.expiries[item].count + 1, lease}
 	}
 }
 

@@ -35,6 +35,10 @@ class Example:
         for item in items:
             self._view.queued(item_lock("g", item), int(lease))
 
+    def dies(self, lease, *items):
+        for lock in self.name(lease), *(item_lock("g", item) for item in items):
+            self._view.expired(lock, int(lease))
+
     def at(self, time):
         self._now = int(time)
 

@@ -4,6 +4,7 @@ The Go client follows the same rules; "Dividing work" in proto/DESIGN.md states 
 A wrong view causes a needless move, but never two holders, because every item is an ordinary lock.
 """
 
+import bisect
 import collections
 import hashlib
 import re
@@ -36,13 +37,17 @@ class View:
         self._member_lock = re.compile(re.escape(group) + r"/workers/([0-9]{1,19})/[0-9]{1,9}-([0-9a-f]{8})")
         self._members: Dict[str, Tuple[int, str]] = {}  # lease and digest, by lock; a worker has two while it changes its list
         self.lines: Dict[str, List[int]] = {}  # by item: the lease that holds it, if any, and then those that wait
+        self.expiries: Dict[str, Tuple[int, int]] = {}  # by item: how many holds have expired in a row, each under a newer lease, and the last lease
 
     def granted(self, lock: str, lease: int) -> None:
         """Records that a lease holds a lock."""
         self.left(lock, lease)
         member = self._member_lock.fullmatch(lock)
         if lock.startswith(self._item_prefix):
-            self.lines.setdefault(lock[len(self._item_prefix) :], []).insert(0, lease)
+            item = lock[len(self._item_prefix) :]
+            self.lines.setdefault(item, []).insert(0, lease)
+            if lease < self.expiries.get(item, (0, 0))[1]:
+                del self.expiries[item]
         elif member and member[1] == str(lease):
             self._members[lock] = lease, member[2]
 
@@ -61,6 +66,14 @@ class View:
                 del self.lines[item]
         elif lock in self._members and self._members[lock][0] == lease:
             del self._members[lock]
+
+    def expired(self, lock: str, lease: int) -> None:
+        """Records that a hold has ended because its lease expired."""
+        self.left(lock, lease)
+        item = lock[len(self._item_prefix) :]
+        count, last = self.expiries.get(item, (0, 0))
+        if lock.startswith(self._item_prefix) and lease > last:
+            self.expiries[item] = count + 1, lease
 
     def in_line(self, item: str, lease: int) -> bool:
         """Reports whether a lease holds an item or waits for it."""
@@ -150,7 +163,21 @@ class Planner:
             may_take = is_settled or item not in owners
             if is_mine and may_take and item in listed.members and not view.in_line(item, me):
                 chosen.append(item)
-        return chosen, not is_settled or bool(self._waiting)
+        if is_settled:
+            chosen += [item for item in self._reclaims(view, peers) if item in listed.members and not view.in_line(item, me)]
+        return list(dict.fromkeys(chosen)), not is_settled or bool(self._waiting)
+
+    def _reclaims(self, view: View, peers: List[int]) -> List[str]:
+        """Returns the items that this member should take out of a crash loop, in which each process inherits them from the last.
+
+        After two expiries, an item goes to one of the peers that joined before its last holder.
+        """
+        items: List[str] = []
+        for item, (count, lease) in view.expiries.items():
+            older = bisect.bisect_left(peers, lease)
+            if count >= 2 and older and peers[zlib.crc32(item.encode()) % older] == self._lease:
+                items.append(item)
+        return items
 
     def _rescues(self, moves: Dict[str, int], owners: Dict[str, int], peers: List[int], now: float) -> Set[str]:
         """Returns the items that have waited too long for their planned owners, and that this member should take instead.

@@ -204,6 +204,21 @@ func TestDivideRunsBesideCrashLoop(t *testing.T) {
 	}
 }
 
+// TestCrashLoopLosesItsShare has so few items that every process of the crashing worker is entitled to one.
+func TestCrashLoopLosesItsShare(t *testing.T) {
+	runGroupScene(t, 7, func(s *groupScene) {
+		workers := s.join(3)
+		s.wantEven(4*time.Second, 3, 7)
+		workers[2].crash()
+		s.crashLoop(4*time.Second, 2*time.Minute, func() {})
+		s.crashLoop(4*time.Second, 20*time.Second, func() {
+			if loads := s.loads(0); len(loads) != 2 {
+				s.Errorf("loads = %v, want all items on the two healthy workers", loads)
+			}
+		})
+	})
+}
+
 func TestRestartedWorkerInheritsItsItems(t *testing.T) {
 	runGroupScene(t, 80, func(s *groupScene) {
 		workers := s.join(4)

@@ -107,6 +107,8 @@ func (w *world) checkDivision() {
 
 // checkCrashLoop checks that the healthy workers run all items while another keeps crashing, also after one of them has left.
 func (w *world) checkCrashLoop() {
+	w.advance(6 * time.Second) // the shares may have been even by chance, before the last leave or the last change of a list
+	w.checkDivision()
 	lifetime := between(w.rand, ttls[0]/10, ttls[0]*2/5)
 	live := func(healthy int) (problem string) {
 		u := w.connect("crasher", w.members[0])
