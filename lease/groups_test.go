@@ -117,3 +117,18 @@ func TestLargeGroupScanIsReused(t *testing.T) {
 	want(minReusedScan*reusePerAcquisition-1, minReusedScan, 7)
 	want(minReusedScan*reusePerAcquisition, minReusedScan+1, 7)
 }
+
+func TestSharedGroups(t *testing.T) {
+	for names, want := range map[string]string{"a a-b": "a-b", "a/1 a-b/1": "a-b/1", "a a/1": "a/1", "a/1 a/2": "", "a1 a2": "", "a a": ""} {
+		s, got := storeWithGroups("a"), ""
+		for i, name := range strings.Fields(names) {
+			releaseAt(s, name, int64(i+1))
+		}
+		for _, g := range s.SharedGroups() {
+			got += g.OtherLock
+		}
+		if got != want {
+			t.Errorf("after %s: the other lock = %q, want %q", names, got, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"hash/fnv"
 
 	"github.com/distlock/distlock/lease/machine"
@@ -53,21 +54,25 @@ func (s *Store) recordReleases(events []Event) {
 // groupLocks records which of a group's locks have been released since the store was created.
 type groupLocks struct {
 	hasExact bool   // the one whose name is the prefix
-	other    string // the first with a longer name, or ""
+	below    string // the first whose name continues with a slash, or ""
+	beside   string // the first whose name continues with anything else, or ""
 }
 
 func (s *Store) recordName(group int, name string) {
 	if group == len(s.groupLocks) {
 		return
 	}
-	if seen := &s.groupLocks[group]; len(name) == len(s.groups.prefixes[group]) {
+	switch seen, rest := &s.groupLocks[group], name[len(s.groups.prefixes[group]):]; {
+	case rest == "":
 		seen.hasExact = true
-	} else if seen.other == "" {
-		seen.other = name
+	case rest[0] == '/':
+		seen.below = cmp.Or(seen.below, name)
+	default:
+		seen.beside = cmp.Or(seen.beside, name)
 	}
 }
 
-// SharedGroup is a group that is named after one lock, but counts another too. The successes of one job then hide the failures of the other.
+// SharedGroup is a group that is named after one job, but counts another's lock too. The successes of one job then hide the failures of the other.
 type SharedGroup struct{ Prefix, OtherLock string }
 
 // SharedGroups returns such groups, as far as this store has seen both locks released.
@@ -75,8 +80,12 @@ func (s *Store) SharedGroups() (list []SharedGroup) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for group, seen := range s.groupLocks {
-		if seen.hasExact && seen.other != "" {
-			list = append(list, SharedGroup{s.groups.prefixes[group], seen.other})
+		other := seen.beside
+		if seen.hasExact {
+			other = cmp.Or(other, seen.below)
+		}
+		if hasOwn := seen.hasExact || seen.below != ""; hasOwn && other != "" {
+			list = append(list, SharedGroup{s.groups.prefixes[group], other})
 		}
 	}
 	return list

@@ -30,9 +30,10 @@ func (t *Tokens) Expiries(limit int) []TokenExpiry {
 	for _, k := range tokens {
 		e, presented := k.entry, time.Unix(k.presented.Load(), 0)
 		isInUse := now.Sub(presented) < recentUse
-		matters := isInUse || e.line == newest[e.Name]
+		isNewest := e.line == newest[e.Name]
+		matters := isInUse || isNewest
 		if e.Expired(now) {
-			matters = isInUse && e.Expired(presented)
+			matters = isInUse && (isNewest || e.Expired(presented))
 		}
 		other, hasOther := earliest[e.Name]
 		if matters && !e.Expires.IsZero() && (!hasOther || e.Expires.Before(other)) {

@@ -38,7 +38,9 @@ func TestExpiriesNameOnlyTokensThatMatter(t *testing.T) {
 	clock.Advance(3*day - time.Hour)
 	tokens.Lookup(jobText)
 	clock.Advance(2 * time.Hour)
-	want("after the expiry", successor)
+	want("just after the expiry", job, successor)
+	clock.Advance(recentUse)
+	want("once it is no longer in use", successor)
 	tokens.Lookup(jobText)
 	if err := tokens.Reload(); err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func (s *Server) groupStatus() []metrics.Group {
 // groupMistakes describes the groups in which one job can hide the failures of another.
 func (s *Server) groupMistakes() (list []error) {
 	for _, g := range s.store.SharedGroups() {
-		list = append(list, fmt.Errorf("the metrics group of the lock %q also counts %q, so a success of one hides failures of the other; "+
+		list = append(list, fmt.Errorf("the metrics group of the job %q also counts %q, so a success of one hides failures of the other; "+
 			"add %[2]q to --metrics-groups", g.Prefix, g.OtherLock))
 	}
 	return list

@@ -21,7 +21,7 @@ export function outcomeOfError(error: unknown, cancel?: AbortSignal): Outcome | 
 
 function errorType(error: unknown): string {
   if (!isError(error)) return typeof error;
-  const names: unknown[] = [error.name, error.constructor?.name]; // many subclasses inherit the name "Error"
+  const names: unknown[] = [error.name, error.constructor?.name, (error as NodeJS.ErrnoException).code]; // many have the name "Error"
   return names.find((name): name is string => typeof name === "string" && name !== "" && name !== "Error") ?? "Error";
 }
 
