@@ -43,7 +43,8 @@ func TestSortAndSearch(t *testing.T) {
 func TestLongTextOnPhone(t *testing.T) {
 	const name = "payments/settlement/europe/germany/hamburg/batch-0042"
 	n := serve(t).ready()
-	n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": "payments-europe-settlement-worker-7d9f8b6c5d-x2k9p:1", "metadata": object{"value": "x"}}, "")
+	const longOwner = "payments-europe-settlement-worker-7d9f8b6c5d-x2k9p:1"
+	n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": longOwner, "metadata": object{"value": "x"}}, "")
 	p := openPage(t, n, "#/")
 	p.size(360, 800)
 	const visibleEnd = `(link => {
