@@ -169,7 +169,8 @@ func TestSocketEndsWithItsLeader(t *testing.T) {
 		if _, err := r.Cluster().TransferLeadership(rig.Soon(t), &pb.TransferLeadershipRequest{}); err != nil {
 			t.Fatal(err)
 		}
-		s.expectEnd(websocket.StatusTryAgainLater, "OUTCOME_UNKNOWN")
+		// The former leader ends the stream with NOT_LEADER, and the follower with OUTCOME_UNKNOWN. Either may be first.
+		s.expectEnd(websocket.StatusTryAgainLater, `"code":14`)
 		all.Leader()
 		s = openSocket(r)
 		s.send(probeOperation)
