@@ -28,7 +28,7 @@ LEASES        ?= 100000
 SCHEMATHESIS  := schemathesis==4.32.5
 BENCHSTAT     := golang.org/x/perf/cmd/benchstat@v0.0.0-20260908200009-22c9c6c9d4da
 BENCH         ?= .
-BENCHED       ?= ./lease/... ./transport ./internal/replica
+BENCHED       ?= ./lease/... ./transport ./internal/server/replica
 COUNT         ?= 6
 # The benchmark baseline: HEAD if there are uncommitted changes, otherwise its parent.
 BASE          ?= $(shell git diff --quiet HEAD && echo HEAD~1 || echo HEAD)
@@ -103,8 +103,8 @@ tidy: ## run go mod tidy in every module; do this after changing the main module
 ##@ Suites that .ci/run adds to make test
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
-RACE := ./internal/supervise ./internal/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
-	./internal/history ./lease ./transport/... ./client ./internal/bound ./internal/gateway ./internal/replica/peer
+RACE := ./internal/supervise ./internal/server/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
+	./internal/server/history ./lease ./transport/... ./client ./internal/server/bound ./internal/server/gateway ./internal/server/replica/peer
 
 # Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
 RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed TestErrorsFitIntoHeaders TestLongTextIsRejectedFirst TestPairAllocatesLittle \
@@ -281,7 +281,7 @@ OPENAPI_AT ?= 127.0.0.1:7900
 openapi: build ## test the HTTP API against its OpenAPI document with valid and invalid requests, EXAMPLES per call (needs python3-venv)
 	test -x $(TOOLS)/python/bin/schemathesis || { python3 -m venv $(TOOLS)/python && $(TOOLS)/python/bin/pip install -q --no-compile $(SCHEMATHESIS); }
 	./distlock --in-memory --address 127.0.0.1 --port 0 --http-address $(OPENAPI_AT) --audit-log /dev/null --log-level error & pid=$$!; \
-	  cd $(TOOLS)/python && PYTHONPATH=$(CURDIR)/internal/gateway/testdata SCHEMATHESIS_HOOKS=schemathesis_hooks PYTHONDONTWRITEBYTECODE=1 \
+	  cd $(TOOLS)/python && PYTHONPATH=$(CURDIR)/internal/server/gateway/testdata SCHEMATHESIS_HOOKS=schemathesis_hooks PYTHONDONTWRITEBYTECODE=1 \
 	  bin/schemathesis run http://$(OPENAPI_AT)/openapi.json \
 	    --wait-for-schema 30 $(if $(SEED),--seed $(SEED)) --max-examples $(EXAMPLES) --request-timeout 10 \
 	    --checks not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,negative_data_rejection,unsupported_method; \

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server/gateway"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

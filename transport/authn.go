@@ -15,7 +15,7 @@ import (
 	"github.com/jonboulle/clockwork"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )

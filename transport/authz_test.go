@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	"github.com/distlock/distlock/transport/limits"

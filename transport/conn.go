@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/proto/wire"
 	"github.com/distlock/distlock/transport/limits"

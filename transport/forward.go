@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/bound"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/bound"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"

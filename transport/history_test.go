@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/distlock/distlock/internal/history"
+	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
 	"github.com/distlock/distlock/internal/test/kit/http2test"
 	"github.com/distlock/distlock/lease/machine"

@@ -3,7 +3,7 @@ package transport
 import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/reason"

@@ -42,8 +42,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/distlock/distlock/internal/bound"
-	"github.com/distlock/distlock/internal/history"
+	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/lease"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"

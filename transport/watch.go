@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/history"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

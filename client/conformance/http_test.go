@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server/gateway"
 )
 
 // election is how long members reject HTTP calls after a failover. After that both serve them,

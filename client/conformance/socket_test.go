@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server/gateway"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 

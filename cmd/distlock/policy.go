@@ -8,8 +8,8 @@ import (
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/escape"
+	"github.com/distlock/distlock/internal/server/auth"
 )
 
 func policyCommand() *cobra.Command {

@@ -22,8 +22,8 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/enclosing"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/supervise"
 )
 

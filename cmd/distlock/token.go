@@ -12,7 +12,7 @@ import (
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/userfile"
 )
 

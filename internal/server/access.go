@@ -7,8 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/issuers"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/issuers"
 )
 
 // access holds the access policy, the tokens, the JWT issuers and the audit log.

@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/lease"

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/distlock/distlock/internal/pki"
-	"github.com/distlock/distlock/internal/replica/peer"
+	"github.com/distlock/distlock/internal/server/replica/peer"
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/distlock/distlock/internal/auth"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/lease"
 )
 

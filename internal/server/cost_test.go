@@ -27,9 +27,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
 
-	"github.com/distlock/distlock/internal/gateway"
-	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/gateway"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/lease"

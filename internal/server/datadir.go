@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/replica"
 )
 
 const defaultDataDir = "distlock-data"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/distlock/distlock/internal/metrics"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/metrics"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/distlock/distlock/internal/history"
+	"github.com/distlock/distlock/internal/server/history"
 )
 
 // historyFile is the name of the lock history file in the data directory. A restore leaves it in

@@ -11,10 +11,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/bound"
-	"github.com/distlock/distlock/internal/console"
-	"github.com/distlock/distlock/internal/gateway"
-	"github.com/distlock/distlock/internal/metrics"
+	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/console"
+	"github.com/distlock/distlock/internal/server/gateway"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/transport"
 )

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/lease"
 )

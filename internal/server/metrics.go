@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/distlock/distlock/internal/metrics"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease/machine"
 )
 

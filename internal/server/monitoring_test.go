@@ -19,8 +19,8 @@ import (
 	"go.yaml.in/yaml/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/metrics"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/internal/test/kit/jwttest"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"

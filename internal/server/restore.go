@@ -1,6 +1,6 @@
 package server
 
-import "github.com/distlock/distlock/internal/replica"
+import "github.com/distlock/distlock/internal/server/replica"
 
 // These aliases give the command access to the backup functions, which operate on a data directory
 // without a running server.

@@ -9,7 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/replica"
 )
 
 // Run serves requests until ctx is canceled, then drains and returns nil. If the log fails, Run

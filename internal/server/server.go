@@ -23,11 +23,11 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/bound"
-	"github.com/distlock/distlock/internal/history"
-	"github.com/distlock/distlock/internal/metrics"
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/history"
+	"github.com/distlock/distlock/internal/server/metrics"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/transport"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 

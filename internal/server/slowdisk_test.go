@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"

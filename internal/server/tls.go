@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/distlock/distlock/internal/replica"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/internal/tlsfiles"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock/internal/auth"
-	"github.com/distlock/distlock/internal/issuers"
 	"github.com/distlock/distlock/internal/pki"
+	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/issuers"
 	"github.com/distlock/distlock/internal/tlsfiles"
 	"github.com/distlock/distlock/internal/userfile"
 )

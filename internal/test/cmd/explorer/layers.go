@@ -50,12 +50,12 @@ var layers = append([]layer{
 	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
-	test("recorder", 2, 10*time.Second, "internal/history", "TestHistoryMatchesOracle"),
-	test("policies", 2, 10*time.Second, "internal/auth", "TestPolicyMatchesModel"),
+	test("recorder", 2, 10*time.Second, "internal/server/history", "TestHistoryMatchesOracle"),
+	test("policies", 2, 10*time.Second, "internal/server/auth", "TestPolicyMatchesModel"),
 	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
-	test("files", 4, time.Minute, "internal/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
-	test("power cuts", 4, time.Minute, "internal/replica/logstore", "TestPowerCut"),
-	test("disks", 6, time.Minute, "internal/replica", "TestRandomDisks"),
+	test("files", 4, time.Minute, "internal/server/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
+	test("power cuts", 4, time.Minute, "internal/server/replica/logstore", "TestPowerCut"),
+	test("disks", 6, time.Minute, "internal/server/replica", "TestRandomDisks"),
 	test("stack", 43, time.Minute, "internal/test/suite/stack", "TestOverlappingFaults"),
 	// With real processes.
 	test("believe", 25, time.Minute, "internal/test/suite/faults", "TestFaults|TestRestores|TestMixedBuilds"),
@@ -81,9 +81,9 @@ var layers = append([]layer{
 // fuzzers returns a layer for every fuzz test.
 func fuzzers() (list []layer) {
 	for _, f := range []string{
-		"internal/auth FuzzParse", "internal/auth FuzzParseTokens", "internal/gateway FuzzJSON",
-		"internal/gateway FuzzTokens",
-		"internal/replica FuzzEntry", "internal/replica FuzzSnapshot", "internal/replica/logstore FuzzUnseal",
+		"internal/server/auth FuzzParse", "internal/server/auth FuzzParseTokens", "internal/server/gateway FuzzJSON",
+		"internal/server/gateway FuzzTokens",
+		"internal/server/replica FuzzEntry", "internal/server/replica FuzzSnapshot", "internal/server/replica/logstore FuzzUnseal",
 		"lease/machine FuzzDecodeBatch", "lease/machine FuzzRestore", "proto/wire FuzzRequest", "proto/wire FuzzResponse",
 		"transport FuzzAcquireRequest", "transport FuzzRequests",
 	} {

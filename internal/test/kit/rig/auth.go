@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/auth"
 )
 
 // AuthServer is a server with a policy and tokens.

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

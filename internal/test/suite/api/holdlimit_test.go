@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/distlock/distlock/internal/gateway"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/gateway"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"

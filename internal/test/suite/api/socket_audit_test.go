@@ -18,8 +18,8 @@ import (
 	"github.com/coder/websocket"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/distlock/distlock/internal/auth"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"

@@ -19,7 +19,7 @@ import (
 // realTimePackages lists the packages whose tests use real processes or sockets, and may
 // therefore use real time outside a synctest bubble.
 var realTimePackages = []string{
-	"client/conformance", "internal/replica", "internal/server", "transport",
+	"client/conformance", "internal/server/replica", "internal/server", "transport",
 	"internal/test/suite/e2e", "internal/test/suite/faults", "internal/test/suite/run",
 }
 

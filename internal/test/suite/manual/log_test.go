@@ -16,9 +16,9 @@ import (
 
 // serverPackages lists the packages that write to a server's log.
 var serverPackages = []string{
-	"cmd/distlock/internal/serve", "lease", "lease/machine", "transport", "internal/auth", "internal/bound", "internal/gateway",
-	"internal/history", "internal/issuers", "internal/metrics", "internal/pki", "internal/replica", "internal/replica/datadir",
-	"internal/replica/logstore", "internal/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile",
+	"cmd/distlock/internal/serve", "lease", "lease/machine", "transport", "internal/server/auth", "internal/server/bound", "internal/server/gateway",
+	"internal/server/history", "internal/server/issuers", "internal/server/metrics", "internal/pki", "internal/server/replica", "internal/server/replica/datadir",
+	"internal/server/replica/logstore", "internal/server/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile",
 }
 
 // TestWarningsAreDocumented checks that docs/monitoring.md says what to do about every warning

@@ -55,7 +55,7 @@ func TestFlagsAreDocumented(t *testing.T) {
 
 // TestMetricsAreDocumented checks that docs/monitoring.md lists every metric.
 func TestMetricsAreDocumented(t *testing.T) {
-	code := read(t, "internal", "metrics", "metrics.go") + read(t, "internal", "metrics", "groups.go")
+	code := read(t, "internal", "server", "metrics", "metrics.go") + read(t, "internal", "server", "metrics", "groups.go")
 	text := read(t, "docs", "monitoring.md")
 	names := regexp.MustCompile(`(?:counter|histogram|desc)\("(\w+)", "|Name: "distlock_(\w+)"`).FindAllStringSubmatch(code, -1)
 	for _, m := range names {

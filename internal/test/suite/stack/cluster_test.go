@@ -18,8 +18,8 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/distlock/distlock/internal/replica"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"

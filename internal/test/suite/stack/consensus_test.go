@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/distlock/distlock/internal/replica/datadir"
+	"github.com/distlock/distlock/internal/server/replica/datadir"
 )
 
 // consensus is the part of the world that checks Raft's promises at the moment they break. A client

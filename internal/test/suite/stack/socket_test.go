@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/distlock/distlock/internal/gateway"
+	"github.com/distlock/distlock/internal/server/gateway"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )

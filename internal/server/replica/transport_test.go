@@ -1,0 +1,91 @@
+package replica
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/distlock/distlock/internal/server/replica/peer"
+)
+
+// TestFormerLeaderCommitsOnlyComparedEntries sends an empty message with a high commit index to a
+// former leader, whose log ends with an entry that the cluster has replaced.
+func TestFormerLeaderCommitsOnlyComparedEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSyncScene(t, 3)
+		old, shared, oldTerm := s.old, s.old.raft.LastIndex(), s.old.Term()
+		s.net.set(true, bothDirections(old.nodeID, s.others(old)...)...)
+		s.beginAcquire(1)
+		next := s.leader(old.nodeID)
+		eventually(t, "the former leader steps down", func() bool { return old.raft.State() != raft.Leader })
+
+		// The third member delivers the message, so that the leader cannot repair the log first.
+		var third *node
+		for _, n := range s.nodes {
+			if n != old && n != next {
+				third = n
+			}
+		}
+		s.net.set(false, bothDirections(old.nodeID, third.nodeID)...)
+		empty := &raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(next.self), Addr: []byte(next.cfg.PeerAddress)},
+			Term:      next.Term(), PrevLogEntry: shared, PrevLogTerm: oldTerm, LeaderCommitIndex: next.raft.CommitIndex(),
+		}
+		target := peer.Target(old.self, raft.ServerAddress(old.cfg.PeerAddress))
+		var resp raft.AppendEntriesResponse
+		if err := third.transport.NetworkTransport.AppendEntries(old.self, target, empty, &resp); err != nil || !resp.Success {
+			t.Fatalf("AppendEntries = %+v, %v; want success", resp, err)
+		}
+		time.Sleep(10 * time.Millisecond)
+		if locks := countLocks(t, old.store); locks != 1 {
+			t.Errorf("the former leader shows %d locks, want only the committed one", locks)
+		}
+		s.net.set(false, bothDirections(old.nodeID, next.nodeID)...)
+		s.waitConverged(s.leader())
+	})
+}
+
+// TestMessagesAreLimitedBeforeSending checks what protects a follower that runs an older build.
+func TestMessagesAreLimitedBeforeSending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCluster(t, 3, nil).leader()
+		large := &raft.Log{Data: make([]byte, maxAppendBytes)}
+		message := &raft.AppendEntriesRequest{Term: l.Term(), PrevLogEntry: 10, Entries: []*raft.Log{large, large}, LeaderCommitIndex: 12}
+		if err := l.transport.prepare(message); err != nil || message.LeaderCommitIndex != 11 {
+			t.Errorf("commit index = %d, %v; want 11, the last entry that is sent", message.LeaderCommitIndex, err)
+		}
+		message.Term--
+		if err := l.transport.prepare(message); !errors.Is(err, errObsolete) {
+			t.Errorf("a message of an earlier term = %v, want errObsolete", err)
+		}
+	})
+}
+
+// TestLateTimeoutNowIsIgnored delivers the message of a transfer that its sender has given up.
+func TestLateTimeoutNowIsIgnored(t *testing.T) {
+	for name, alter := range map[string]func(*Config){"this build": nil, "an older build": olderBuild} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, alter)
+				l := c.leader()
+				c.waitConverged(l)
+				term, follower := l.Term(), c.nodes[c.others(l)[0]]
+				pairs := [][2]*node{{follower, l}, {c.third(l, follower), follower}} // from former leaders
+				if alter == nil {
+					pairs = append(pairs, [2]*node{l, follower})
+				}
+				for _, pair := range pairs {
+					from, to := pair[0], pair[1]
+					_ = from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}, &raft.TimeoutNowResponse{})
+					time.Sleep(time.Second)
+					if !l.leadsIn(term) {
+						t.Fatalf("a late TimeoutNow from %s to %s has deposed %s", from.nodeID, to.nodeID, l.nodeID)
+					}
+				}
+			})
+		})
+	}
+}
