@@ -56,7 +56,7 @@ check: lint test ## lint and test; run this before pushing
 lint: ## run gofmt, go vet and staticcheck
 	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); test -z "$$files" || { echo "gofmt -w these:" $$files; exit 1; }
 	$(GO) vet -tags alerts,dependency,helm,large,mcp,model,original,promises,recipes,upgrade ./...
-	$(GO) vet -tags portable ./cmd/distlock ./internal/supervise ./internal/test/suite/run
+	$(GO) vet -tags portable ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .
 	GOGC=300 $(GO) run $(STATICCHECK) ./...
 
@@ -103,7 +103,7 @@ tidy: ## run go mod tidy in every module; do this after changing the main module
 ##@ Suites that .ci/run adds to make test
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
-RACE := ./internal/supervise ./internal/server/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/mcpserver \
+RACE := ./internal/cli/supervise ./internal/server/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/cli/mcpserver \
 	./internal/server/history ./lease ./transport/... ./client ./internal/server/bound ./internal/server/gateway ./internal/server/replica/peer
 
 # Tests of sizes and volumes. The detector makes them ten times slower and inflates their memory, and other tests cover the same goroutines.
@@ -165,7 +165,7 @@ mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
 
 .PHONY: macos-code
 macos-code: ## test the code that macOS uses, on Linux
-	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/supervise ./internal/test/suite/run
+	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
 
 $(HELM_DIR):
 	micromamba create -y -q -p $@ -c conda-forge $(HELM)

@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/bench"
+	"github.com/distlock/distlock/internal/cli/bench"
 )
 
 func benchCommand() *cobra.Command {

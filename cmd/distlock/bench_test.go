@@ -6,7 +6,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/distlock/distlock/internal/bench"
+	"github.com/distlock/distlock/internal/cli/bench"
 )
 
 // TestBenchTable checks that rows fit in 80 columns for any latency.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
-	"github.com/distlock/distlock/internal/demo"
+	"github.com/distlock/distlock/internal/cli/demo"
 )
 
 func demoCommand() *cobra.Command {

@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/doctor"
+	"github.com/distlock/distlock/internal/cli/doctor"
 )
 
 func doctorCommand() *cobra.Command {

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
-	"github.com/distlock/distlock/internal/kubeboot"
+	"github.com/distlock/distlock/internal/cli/kubeboot"
 )
 
 // kubernetesBootstrapCommand is hidden, because only the Helm chart's Job runs it.

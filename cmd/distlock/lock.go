@@ -16,7 +16,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/fence"
-	"github.com/distlock/distlock/internal/doctor"
+	"github.com/distlock/distlock/internal/cli/doctor"
 )
 
 func lockCommand() *cobra.Command {

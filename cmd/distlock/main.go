@@ -28,7 +28,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/completion"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/cmd/distlock/internal/serve"
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 func main() {

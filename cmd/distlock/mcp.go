@@ -16,7 +16,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
-	"github.com/distlock/distlock/internal/mcpserver"
+	"github.com/distlock/distlock/internal/cli/mcpserver"
 )
 
 // exitBlockEdit is the exit code with which a hook blocks an edit. Hosts let the edit proceed

@@ -22,9 +22,9 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/cli/supervise"
 	"github.com/distlock/distlock/internal/enclosing"
 	"github.com/distlock/distlock/internal/server/auth"
-	"github.com/distlock/distlock/internal/supervise"
 )
 
 // linger is how long descendants get to finish after the command has exited. A shell does not wait

@@ -16,7 +16,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 // With --max-pause, the watchdog process pauses the command before the deadline, and the lock is in doubt

@@ -10,7 +10,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 func TestRunWarnsAboutRemoteClients(t *testing.T) {

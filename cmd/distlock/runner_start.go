@@ -20,7 +20,7 @@ import (
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 // Exit codes for a command that cannot be run, following the shell convention.

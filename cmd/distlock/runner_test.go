@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 // TestRunExitCodeAndRelease checks that the command's result determines the exit code and whether

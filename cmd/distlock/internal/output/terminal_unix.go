@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/distlock/distlock/internal/supervise"
+	"github.com/distlock/distlock/internal/cli/supervise"
 )
 
 // TerminalWidth returns the number of columns of a terminal, or 0 if f is not a terminal.

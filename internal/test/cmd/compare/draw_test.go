@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distlock/distlock/internal/bench"
+	"github.com/distlock/distlock/internal/cli/bench"
 )
 
 // TestPublish checks that the pages have markers for the tables, that publishing is idempotent,

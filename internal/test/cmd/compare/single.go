@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distlock/distlock/internal/bench"
+	"github.com/distlock/distlock/internal/cli/bench"
 )
 
 // singleReport holds the results of the single-server comparison.

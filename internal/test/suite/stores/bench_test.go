@@ -12,7 +12,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/distlock/distlock/internal/bench"
+	"github.com/distlock/distlock/internal/cli/bench"
 	"github.com/distlock/distlock/internal/test/suite/stores/servers"
 )
 

@@ -56,7 +56,7 @@ func TestStory(t *testing.T) {
 			t.Errorf("the story took %v, want less than 10s", took)
 		}
 	})
-	picture, err := os.ReadFile("../../docs/demo.svg")
+	picture, err := os.ReadFile("../../../docs/demo.svg")
 	if err != nil {
 		t.Fatal(err)
 	}
