@@ -36,8 +36,11 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	}
 	m.stamp = stamp
 	m.minted, m.leaseIDs, m.revision = minted, ids, revision
-	for _, l := range m.Copy().eachLease { // a copy, because the loop changes the table
+	for m.leases.Len() > 0 { // a copy of the tables, or all the events, would multiply the memory
+		_, l, _ := m.leases.Min()
 		m.endLease(l, EndRevoked, "restore")
+		clear(m.events)
+		m.events = m.events[:0]
 	}
 	m.ageMinHolds()
 	m.settle()
