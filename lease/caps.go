@@ -31,14 +31,14 @@ const (
 type capKey struct{ principal, of string }
 
 // CapsReached returns some of the principals that are at a cap, those with the most refusals first.
-// It reads every lease, but from a view, so it does not block writers.
+// Finding their owners takes a scan, so among very many leases those can be out of date or missing for a while.
 func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list []CapReached) {
-	view := m.store.View()
+	var usage map[string]machine.Caps
+	m.store.Read(func(s *machine.Machine) { usage = s.Usage() })
 	used := make(map[capKey]int)
-	view.EachUsage(func(principal, _ string, waiters int) {
-		used[capKey{principal, "leases"}]++
-		used[capKey{principal, "waiters"}] += waiters
-	})
+	for principal, u := range usage {
+		used[capKey{principal, "leases"}], used[capKey{principal, "waiters"}] = int(u.Leases), int(u.Waiters)
+	}
 	refused := make(map[capKey]Refusals)
 	_, byPrincipal := m.Refusals()
 	for _, r := range byPrincipal {
@@ -62,23 +62,38 @@ func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list 
 		return cmp.Or(cmp.Compare(b.Refused, a.Refused), strings.Compare(a.Principal, b.Principal), strings.Compare(a.Of, b.Of))
 	})
 	list = list[:min(len(list), maxCapsReached)]
-	for i := range list {
-		list[i].Owners = topOwners(view, &list[i])
+	if len(list) == 0 {
+		return nil
+	}
+	owners := m.store.ownerScan.get(m.store, m.clock.Now(), func(view *machine.View) map[capKey][]OwnerUsage { return scanOwners(view, list) })
+	for i, c := range list {
+		list[i].Owners = owners[capKey{c.Principal, c.Of}]
 	}
 	return list
 }
 
-func topOwners(view *machine.View, c *CapReached) (owners []OwnerUsage) {
-	used := make(map[string]int)
+// scanOwners returns the owners that use the most of each cap.
+func scanOwners(view *machine.View, caps []CapReached) map[capKey][]OwnerUsage {
+	used := make(map[capKey]map[string]int) // by owner
+	for _, c := range caps {
+		used[capKey{c.Principal, c.Of}] = make(map[string]int)
+	}
 	view.EachUsage(func(principal, owner string, waiters int) {
-		switch {
-		case principal != c.Principal:
-		case c.Of == "leases":
-			used[owner]++
-		case waiters > 0:
-			used[owner] += waiters
+		if byOwner := used[capKey{principal, "leases"}]; byOwner != nil {
+			byOwner[owner]++
+		}
+		if byOwner := used[capKey{principal, "waiters"}]; byOwner != nil && waiters > 0 {
+			byOwner[owner] += waiters
 		}
 	})
+	top := make(map[capKey][]OwnerUsage)
+	for key, byOwner := range used {
+		top[key] = topOwners(byOwner)
+	}
+	return top
+}
+
+func topOwners(used map[string]int) (owners []OwnerUsage) {
 	for owner, n := range used {
 		owners = append(owners, OwnerUsage{owner, n})
 	}

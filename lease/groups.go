@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -92,19 +91,6 @@ type GroupStatus struct {
 	Failing                map[division.Failure]int // their items whose function keeps failing
 }
 
-// A scan takes about a microsecond for each acquisition. Reusing a large one for reusePerAcquisition
-// times its size limits the scans to a few percent of a CPU, however often they are requested.
-const (
-	minReusedScan       = 10_000
-	reusePerAcquisition = 40 * time.Microsecond
-)
-
-// groupScan is the result of a pass over all acquisitions.
-type groupScan struct {
-	groups []GroupStatus
-	until  time.Time // how long it may be reused
-}
-
 // GroupStatus returns the state of each group by number, or nil without groups. The times of the last releases are always
 // current. The rest comes from a scan, which does not block writers, and is reused for a while if it was large.
 func (s *Store) GroupStatus(now time.Time) []GroupStatus {
@@ -112,19 +98,9 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 		return nil
 	}
 	s.mu.Lock()
-	scan, releases, successes := s.groupScan, slices.Clone(s.lastReleases), slices.Clone(s.lastSuccesses)
+	releases, successes := slices.Clone(s.lastReleases), slices.Clone(s.lastSuccesses)
 	s.mu.Unlock()
-	if !now.Before(scan.until) {
-		view := s.View()
-		scan = groupScan{groups: s.scanGroups(view, now)}
-		if counts := view.Counts(); counts.Holds+counts.Waiters >= minReusedScan {
-			scan.until = now.Add(time.Duration(counts.Holds+counts.Waiters) * reusePerAcquisition)
-		}
-		s.mu.Lock()
-		s.groupScan = scan
-		s.mu.Unlock()
-	}
-	all := slices.Clone(scan.groups)
+	all := slices.Clone(s.groupScan.get(s, now, func(view *machine.View) []GroupStatus { return s.scanGroups(view, now) }))
 	for group := range all {
 		all[group].LastRelease, all[group].LastSuccess = releases[group], successes[group]
 	}
@@ -134,10 +110,14 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 	all := make([]GroupStatus, len(s.groups.prefixes)+1)
 	var list []int
+	var divided []string // the held locks that may belong to a group of workers
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]
 		for _, name := range names {
 			list = s.groups.appendGroup(list, name)
+			if granted && division.MayBeInGroup(name) {
+				divided = append(divided, name)
+			}
 		}
 		age := time.Duration(now.UnixNano() - since)
 		for _, group := range list {
@@ -151,7 +131,7 @@ func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 		}
 		return true
 	})
-	for name, census := range division.Count(heldNames(view)) {
+	for name, census := range division.Count(slices.Values(divided)) {
 		status := &all[s.groups.groupOf(name.ItemLock(""))]
 		status.Workers += len(census.Members)
 		status.Unowned += census.Unowned()
@@ -178,15 +158,6 @@ func (s *GroupStatus) countFailing(view *machine.View, g division.Group) {
 		}
 		return true
 	})
-}
-
-// heldNames yields the names of the locks in each hold.
-func heldNames(view *machine.View) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		view.EachAcquisition(func(names []string, granted bool, _ int64) bool {
-			return !granted || !slices.ContainsFunc(names, func(name string) bool { return !yield(name) })
-		})
-	}
 }
 
 // observeGroups reports the end of a wait or a hold to the observer. The loop sees only the events

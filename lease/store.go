@@ -27,7 +27,9 @@ type Store struct {
 	lastReleases  []int64      // by group; see LastReleases
 	lastSuccesses []int64      // likewise, for releases that reported success
 	groupLocks    []groupLocks // by group, except the one for all other locks
-	groupScan     groupScan    // the latest
+
+	groupScan sharedScan[[]GroupStatus]
+	ownerScan sharedScan[map[capKey][]OwnerUsage]
 }
 
 // Subscriber receives every change of a Store, in order. Its methods run while the store is

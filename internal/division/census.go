@@ -52,6 +52,11 @@ func Count(held iter.Seq[string]) map[Group]*Census {
 	return groups
 }
 
+// MayBeInGroup reports whether Count may need a lock's name.
+func MayBeInGroup(lock string) bool {
+	return strings.Contains(lock, WorkersInfix) || strings.Contains(lock, itemsInfix)
+}
+
 // GroupOf returns the group that a lock would be an item of.
 func GroupOf(lock string) (Group, bool) {
 	group, _, ok := strings.Cut(lock, itemsInfix)

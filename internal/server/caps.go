@@ -48,7 +48,7 @@ func (s *Server) pollCaps(ctx context.Context) {
 			return
 		case <-ticker.Chan():
 		}
-		if len(known) > 0 || s.isRefusingForCap() { // otherwise there is no need to read every lease
+		if len(known) > 0 || s.isRefusingForCap() {
 			known = s.reportCaps(known)
 			s.caps.Store(new(known))
 		}

@@ -30,6 +30,17 @@ func (m *Machine) usageOf(principal string) *usage {
 	return m.lastUsage
 }
 
+// Usage returns the leases and waiters of each principal that has any.
+func (m *Machine) Usage() map[string]Caps {
+	all := make(map[string]Caps, len(m.usage))
+	for principal, u := range m.usage {
+		if u.leases > 0 {
+			all[principal] = Caps{Leases: u.leases, Waiters: u.waiters}
+		}
+	}
+	return all
+}
+
 // countLease counts a new (1) or ended (-1) lease. Leases without a principal have no caps.
 func (m *Machine) countLease(l *lease, n int32) {
 	if p := l.principal(); p != "" {
