@@ -81,10 +81,19 @@ func (a Admin) Lease(ctx context.Context, id uint64, opts ...ReadOption) (LeaseI
 
 // Leases returns all leases, ordered by ID.
 func (a Admin) Leases(ctx context.Context, opts ...ReadOption) iter.Seq2[LeaseInfo, error] {
+	return a.LeasesOf(ctx, "", "", opts...)
+}
+
+// LeasesOf is like Leases, for the leases with the given owner and principal. An empty value matches all.
+func (a Admin) LeasesOf(ctx context.Context, owner, principal string, opts ...ReadOption) iter.Seq2[LeaseInfo, error] {
+	isOther := func(l LeaseInfo) bool {
+		return (owner != "" && l.Owner != owner) || (principal != "" && l.Principal != principal)
+	}
 	return pages(func(token string) ([]LeaseInfo, string, error) {
-		req := &pb.ListLeasesRequest{PageSize: pageSize, PageToken: token, Consistency: consistency(opts)}
+		req := &pb.ListLeasesRequest{PageSize: pageSize, PageToken: token, Consistency: consistency(opts), Owner: owner, Principal: principal}
 		resp, err := invoke(ctx, &a.c.conns, (*connection).leases, pb.LeaseServiceClient.List, req)
-		return mapSlice(resp.GetLeases(), leaseInfo), resp.GetNextPageToken(), err
+		leases := slices.DeleteFunc(mapSlice(resp.GetLeases(), leaseInfo), isOther) // an older server ignores the filter
+		return leases, resp.GetNextPageToken(), err
 	})
 }
 

@@ -50,6 +50,10 @@ var requiredLevels = map[string]levelRequirement{
 	"ListRequest.principal":        {anyReportedLevel, "lists by principal"},
 	"ListRequest.waiting":          {}, // listPage filters the result too
 	"ListRequest.contains":         {}, // likewise
+	"ListRequest.mode":             {}, // likewise
+	"ListRequest.metadata_key":     {}, // only the console sends it
+	"ListLeasesRequest.owner":      {}, // LeasesOf filters the result too
+	"ListLeasesRequest.principal":  {}, // likewise
 	"KeepAliveRequest.request_ids": {}, // the wait lasts as long as its call
 	"KeepAliveRequest.recalls":     {}, // the server has no recalls to report
 	"SetMetadataRequest":           {anyReportedLevel, "metadata changes"},

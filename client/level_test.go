@@ -79,7 +79,7 @@ func example(t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	for _, m := range []proto.Message{
 		&pb.AbandonRequest{}, &pb.AcquireRequest{}, &pb.ExplainRequest{}, &pb.HealthRequest{}, &pb.HistoryRequest{}, &pb.KeepAliveRequest{},
 		&pb.ForceReleaseRequest{}, &pb.ListRequest{}, &pb.RecallRequest{}, &pb.ReleaseRequest{}, &pb.SetMetadataRequest{}, &pb.WhoAmIRequest{},
-		&pb.RevokeRequest{},
+		&pb.RevokeRequest{}, &pb.ListLeasesRequest{},
 	} {
 		if m.ProtoReflect().Descriptor() == d {
 			return m
@@ -333,7 +333,7 @@ func TestIgnoredFiltersGiveNoWrongAnswer(t *testing.T) {
 		at := memnet.Address()
 		defer (&stub{level: 13}).serve(t, at)()
 		c := dialStub(t, []string{at})
-		for name, filter := range map[string]ListOption{"HasWaiters": HasWaiters(), "NameContains": NameContains("/workers/")} {
+		for name, filter := range map[string]ListOption{"HasWaiters": HasWaiters(), "NameContains": NameContains("/workers/"), "InMode": InMode("shared")} {
 			if locks, _, err := c.ListAll(t.Context(), "", filter); err != nil || len(locks) > 0 {
 				t.Errorf("ListAll with %s = %v, %v; want no locks", name, locks, err)
 			}

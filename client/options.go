@@ -222,8 +222,8 @@ type readOptions struct{ stale bool }
 
 type listOptions struct {
 	readOptions
-	owner, principal, contains string
-	waiting                    bool
+	owner, principal, contains, mode string
+	waiting                          bool
 }
 
 type listOption func(*listOptions)
@@ -237,6 +237,9 @@ func HasWaiters() ListOption { return listOption(func(o *listOptions) { o.waitin
 func NameContains(text string) ListOption {
 	return listOption(func(o *listOptions) { o.contains = text })
 }
+
+// InMode selects the locks that are held in a mode, "exclusive" or "shared", or that are "free".
+func InMode(mode string) ListOption { return listOption(func(o *listOptions) { o.mode = mode }) }
 
 // StaleOption is accepted by the methods that read locks and leases.
 type StaleOption struct{}

@@ -457,7 +457,7 @@ func TestListsAndReads(t *testing.T) {
 		var got []string
 		for from, more := "", true; more; {
 			var list []LockInfo
-			if list, more = view.Locks("p/", from, 2); len(list) == 0 {
+			if list, _, more = view.Select(LockFilter{Prefix: "p/"}, from, 2); len(list) == 0 {
 				t.Fatal("a page without locks")
 			}
 			for _, k := range list {
@@ -469,13 +469,13 @@ func TestListsAndReads(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("locks: %q", got)
 		}
-		if list, more := view.Locks("", "p/5", 0); more || len(list) != 1 || list[0].Name != "q" {
+		if list, _, more := view.Select(LockFilter{}, "p/5", 0); more || len(list) != 1 || list[0].Name != "q" {
 			t.Errorf("after the last: %v %v", list, more)
 		}
 		var ids []ID
 		for after, more := ID(0), true; more; {
 			var list []LeaseInfo
-			if list, more = view.Leases(after, "", 2); len(list) == 0 {
+			if list, _, more = view.Leases(LeaseFilter{}, after, 2); len(list) == 0 {
 				t.Fatal("a page without leases")
 			}
 			if err := view.Confirm(ctx, list); err != nil {

@@ -108,7 +108,7 @@ func TestStaleReadsReportDelays(t *testing.T) {
 		time.Sleep(500 * time.Millisecond) // nothing is recorded yet
 		shows := func(want map[string]time.Duration) {
 			t.Helper()
-			listed, _ := r.StaleView().Locks("", "", 9)
+			listed, _, _ := r.StaleView().Select(LockFilter{}, "", 9)
 			for name, want := range want {
 				k, _, err := r.StaleLock(name)
 				must(err)

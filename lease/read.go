@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,21 +14,16 @@ import (
 // so a long list can be read in pages. It is not safe for concurrent use.
 type View interface {
 	Revision() uint64
-	// Locks returns up to limit locks (limit is at least 1) that match prefix, in name order
-	// starting at from. more reports whether others follow. Their remaining times are valid if
-	// Confirm succeeds afterward.
-	Locks(prefix, from string, limit int) (list []LockInfo, more bool)
-	// Select is like Locks, for the locks that match a filter. It examines a limited number of
-	// names, so the list can be short although more follow. last is the last name examined.
+	// Select returns up to limit locks (limit is at least 1) that match a filter, in name order starting at from.
+	// It examines a limited number of names, so the list can be short although more follow. last is the last
+	// name examined. The locks' remaining times are valid if Confirm succeeds afterward.
 	Select(filter LockFilter, from string, limit int) (list []LockInfo, last string, more bool)
-	// EachParty calls fn for all holders and waiters of a lock, including those that Locks
+	// EachParty calls fn for all holders and waiters of a lock, including those that Select
 	// omits, until fn returns false.
 	EachParty(name string, fn func(machine.Party) bool)
-	// Leases returns up to limit leases (limit is at least 1) with IDs above after, in order.
-	// more reports whether others follow. If principal is set, other principals' leases have
-	// only their ID, because a lease may have very many holds. Confirm adds the remaining
-	// times.
-	Leases(after ID, principal string, limit int) (list []LeaseInfo, more bool)
+	// Leases returns up to limit leases (limit is at least 1) that match a filter, in order of their
+	// IDs above after. last and more are as for Select. Confirm adds the remaining times.
+	Leases(filter LeaseFilter, after ID, limit int) (list []LeaseInfo, last ID, more bool)
 	// Explain returns what a lock's holders and waiters are waiting for, among the readable
 	// locks. It includes Confirm. Errors: *InvalidError, and as for Confirm.
 	Explain(ctx context.Context, name string, readable func(name string) bool) (WaitGraph, error)
@@ -63,27 +59,33 @@ func (m *Manager) Confirm(ctx context.Context) error {
 // withTimes.
 func (m *Manager) StaleView() View { return &view{m.store.View(), m, true} }
 
-func (v *view) Locks(prefix, from string, limit int) (list []LockInfo, more bool) {
-	limit = max(limit, 1)
-	v.AscendLocks(max(prefix, from), func(k machine.Lock) bool {
-		if !strings.HasPrefix(k.Name, prefix) {
-			return false
-		}
-		if more = len(list) == limit; !more {
-			list = append(list, v.m.withTimes(k))
-		}
-		return !more
-	})
-	return list, more
-}
-
-// LockFilter selects locks by their names and queues.
+// LockFilter selects locks. An empty field matches all.
 type LockFilter struct {
-	Prefix, Contains string
-	Waiting          bool // only locks with waiters
+	Prefix, Contains  string
+	Waiting, Declared bool
+	Mode              string // exclusive, shared or free
+	MetadataKey       string // of the first holder
 }
 
-// maxExamined limits the names that one Select reads. They take about as long as a short list.
+func (f *LockFilter) matches(v *machine.View, name string) bool {
+	if !strings.Contains(name, f.Contains) {
+		return false
+	}
+	if !f.Declared && f.Mode == "" && f.MetadataKey == "" {
+		return true
+	}
+	k, mode := v.Outline(name), "free"
+	if k.IsHeld {
+		mode = k.Mode.String()
+	}
+	hasKey := f.MetadataKey == "" || slices.ContainsFunc(k.Metadata, func(m machine.Meta) bool { return m.Key == f.MetadataKey })
+	return hasKey && (f.Mode == "" || f.Mode == mode) && (k.IsDeclared || !f.Declared)
+}
+
+// LeaseFilter selects leases. An empty field matches all.
+type LeaseFilter struct{ Owner, Principal string }
+
+// maxExamined limits the names or leases that one call of Select or Leases reads. They take about as long as a short list.
 const maxExamined = 2048
 
 func (v *view) Select(filter LockFilter, from string, limit int) (list []LockInfo, last string, more bool) {
@@ -99,7 +101,7 @@ func (v *view) Select(filter LockFilter, from string, limit int) (list []LockInf
 			return false
 		}
 		last, examined = name, examined+1
-		if strings.Contains(name, filter.Contains) {
+		if filter.matches(v.View, name) {
 			k, _ := v.Lock(name)
 			list = append(list, v.m.withTimes(k))
 		}
@@ -108,15 +110,21 @@ func (v *view) Select(filter LockFilter, from string, limit int) (list []LockInf
 	return list, last, more
 }
 
-func (v *view) Leases(after ID, principal string, limit int) (list []LeaseInfo, more bool) {
-	limit = max(limit, 1)
-	v.AscendLeases(after, principal, func(l machine.Lease) bool {
-		if more = len(list) == limit; !more {
+func (v *view) Leases(filter LeaseFilter, after ID, limit int) (list []LeaseInfo, last ID, more bool) {
+	examined := 0
+	v.AscendLeases(after, func(id ID, owner, principal string) bool {
+		more = len(list) == max(limit, 1) || examined == maxExamined
+		if more {
+			return false
+		}
+		last, examined = id, examined+1
+		if (filter.Owner == "" || filter.Owner == owner) && (filter.Principal == "" || filter.Principal == principal) {
+			l, _ := v.Lease(id)
 			list = append(list, LeaseInfo{Lease: l})
 		}
-		return !more
+		return true
 	})
-	return list, more
+	return list, last, more
 }
 
 func (v *view) Confirm(ctx context.Context, leases []LeaseInfo) error {

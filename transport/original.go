@@ -123,15 +123,14 @@ func (s *originalService) ListLocks(ctx context.Context, _ *original.EmptyReques
 	}
 	var all []entry
 	for from, more := c.rights.Next(auth.Read, ""); more; yieldToOthers(ctx) {
-		var list []lease.LockInfo
-		list, more = view.Locks("", from, listChunk)
+		list, last, hasMore := view.Select(lease.LockFilter{Declared: true}, from, listChunk)
 		for _, k := range list {
-			if from = successor(k.Name); k.Declared && c.rights.May(auth.Read, k.Name) {
+			if c.rights.May(auth.Read, k.Name) {
 				all = append(all, entry{originalLock(k), k.Created})
 			}
 		}
-		if more {
-			from, more = c.rights.Next(auth.Read, from) // skip locks that the caller may not read
+		if more = hasMore; more {
+			from, more = c.rights.Next(auth.Read, successor(last)) // skip locks that the caller may not read
 		}
 	}
 	// The view is sorted by name, but the original Python tool lists locks in creation order.

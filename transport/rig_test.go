@@ -70,9 +70,12 @@ type view struct {
 
 func (v *view) Revision() uint64 { return 7 }
 
-func (v *view) Locks(_, from string, limit int) (list []lease.LockInfo, more bool) {
+func (v *view) Select(_ lease.LockFilter, from string, limit int) (list []lease.LockInfo, last string, more bool) {
 	list, more, v.err = v.m.locks(v.ctx, from, limit)
-	return list, more
+	if len(list) > 0 {
+		last = list[len(list)-1].Name
+	}
+	return list, last, more
 }
 
 func (v *view) EachParty(name string, fn func(machine.Party) bool) { v.m.parties(name, fn) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -145,6 +146,9 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	if err != nil {
 		return nil, err
 	}
+	if !slices.Contains([]string{"", "exclusive", "shared", "free"}, r.GetMode()) {
+		return nil, &lease.InvalidError{Field: "mode", Msg: "must be exclusive, shared or free"}
+	}
 	if err := c.mayList(r.GetPrefix(), stale); err != nil {
 		return nil, err
 	}
@@ -152,10 +156,16 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	if err != nil {
 		return nil, err
 	}
+	return c.listLocks(ctx, view, r, from, size)
+}
+
+// listLocks returns a page of up to size locks that starts at from.
+func (c *caller) listLocks(ctx context.Context, view lease.View, r *pb.ListRequest, from string, size int) (*pb.ListResponse, error) {
 	out := &pb.ListResponse{Revision: view.Revision()}
+	selection := lease.LockFilter{Prefix: r.GetPrefix(), Contains: r.GetContains(), Waiting: r.GetWaiting(), Mode: r.GetMode(), MetadataKey: r.GetMetadataKey()}
 	filter := partyFilter{owner: r.GetOwner(), principal: r.GetPrincipal()}
 	for bytes, pieces := 0, 1; ; pieces++ {
-		list, last, more := nextLocks(view, r, from, min(listChunk, size-len(out.Locks)+1))
+		list, last, more := view.Select(selection, from, min(listChunk, size-len(out.Locks)+1))
 		for i, lock := range list {
 			if c.rights.May(auth.Read, lock.Name) && filter.matches(ctx, view, lock.Name) {
 				if len(out.Locks) == size || bytes > maxPageBytes {
@@ -186,23 +196,11 @@ func (s *lockService) List(ctx context.Context, r *pb.ListRequest) (*pb.ListResp
 	}
 }
 
-// nextLocks returns a chunk of a listing, and the last name that the chunk covers.
-func nextLocks(view lease.View, r *pb.ListRequest, from string, limit int) (list []lease.LockInfo, last string, more bool) {
-	if r.GetWaiting() || r.GetContains() != "" {
-		return view.Select(lease.LockFilter{Prefix: r.GetPrefix(), Contains: r.GetContains(), Waiting: r.GetWaiting()}, from, limit)
-	}
-	list, more = view.Locks(r.GetPrefix(), from, limit)
-	if len(list) > 0 {
-		last = list[len(list)-1].Name
-	}
-	return list, last, more
-}
-
 const (
 	// listChunk is how many list entries are built at a time. Other requests get a turn between
 	// chunks, because a whole page takes milliseconds.
 	listChunk = 32
-	// maxListChunks limits how far one call scans for locks that are readable and match its filter.
+	// maxListChunks limits how far one call scans for entries that are readable and match its filter.
 	maxListChunks = 500
 	// maxScanned is the number of scanned holders and waiters after which a call starts on no
 	// further lock. It yields to other requests after every scanChunk of them.
@@ -399,15 +397,7 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	if err != nil {
 		return nil, err
 	}
-	var list []lease.LeaseInfo
-	more := true
-	for more && len(list) < size {
-		var next []lease.LeaseInfo
-		if next, more = view.Leases(lease.ID(after), c.onlyVisiblePrincipal(), min(listChunk, size-len(list))); len(next) > 0 {
-			list, after = append(list, next...), uint64(next[len(next)-1].ID)
-		}
-		yieldToOthers(ctx)
-	}
+	list, last, more := c.selectLeases(ctx, view, lease.LeaseFilter{Owner: r.GetOwner(), Principal: r.GetPrincipal()}, lease.ID(after), size)
 	if err := view.Confirm(ctx, list); err != nil {
 		return nil, err
 	}
@@ -422,11 +412,32 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 		info := leaseInfo(list[i])
 		out.Leases = append(out.Leases, info)
 		if bytes += proto.Size(info); bytes > maxPageBytes && i+1 < len(list) {
-			list, more = list[:i+1], true
+			list, last, more = list[:i+1], list[i].ID, true
 		}
 	}
 	if more {
-		out.NextPageToken = pageToken(strconv.FormatUint(uint64(list[len(list)-1].ID), 10))
+		out.NextPageToken = pageToken(strconv.FormatUint(uint64(last), 10))
 	}
 	return out, nil
+}
+
+// selectLeases returns up to size matching leases, and the last ID that it has examined. It skips
+// leases that the caller cannot see at all, because each may have very many holds.
+func (c *caller) selectLeases(
+	ctx context.Context, view lease.View, filter lease.LeaseFilter, after lease.ID, size int,
+) (list []lease.LeaseInfo, last lease.ID, more bool) {
+	if only := c.onlyVisiblePrincipal(); only != "" {
+		if filter.Principal != "" && filter.Principal != only {
+			return nil, 0, false
+		}
+		filter.Principal = only
+	}
+	last, more = after, true
+	for chunks := 0; more && len(list) < size && chunks < maxListChunks; chunks++ {
+		var next []lease.LeaseInfo
+		next, last, more = view.Leases(filter, last, min(listChunk, size-len(list)))
+		list = append(list, next...)
+		yieldToOthers(ctx)
+	}
+	return list, last, more
 }

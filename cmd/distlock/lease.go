@@ -202,10 +202,7 @@ func leaseLsCommand() *cobra.Command {
 					{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "FOR"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8},
 					{Name: "HOLDS", MinWidth: 12}, {Name: "WAITS FOR", MinWidth: 12}, {Name: "METADATA", MinWidth: 8, Kind: output.Text},
 				},
-				Skip: func(l client.LeaseInfo) bool {
-					return owner != "" && l.Owner != owner || principal != "" && l.Principal != principal
-				},
-			}.Write(&r.Printer, cmd.OutOrStdout(), c.Admin().Leases(cmd.Context(), r.readOptions()...))
+			}.Write(&r.Printer, cmd.OutOrStdout(), c.Admin().LeasesOf(cmd.Context(), owner, principal, r.readOptions()...))
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "list only leases with this owner")

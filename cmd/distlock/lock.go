@@ -153,17 +153,15 @@ func lsCommand() *cobra.Command {
 			if mode != "" && mode != "exclusive" && mode != "shared" && mode != "free" {
 				return cmdline.Usage("--mode must be exclusive, shared or free, got %q", mode)
 			}
-			opts := []client.ListOption{client.Owner(owner), client.Principal(principal)}
+			opts := []client.ListOption{client.Owner(owner), client.Principal(principal), client.InMode(mode)}
 			if r.stale() {
 				opts = append(opts, client.Stale())
 			}
 			if waiting {
 				opts = append(opts, client.HasWaiters())
 			}
-			list := lockListing
-			list.Skip = func(k client.LockInfo) bool { return mode != "" && mode != modeOf(k) }
 			return r.showOrWatch(cmd, watch, func(w io.Writer) error {
-				return list.Write(&r.Printer, w, c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
+				return lockListing.Write(&r.Printer, w, c.List(cmd.Context(), cmdline.OptionalArg(args), opts...))
 			})
 		}),
 	}

@@ -1220,7 +1220,8 @@ func showGrace(left Duration, freed []string) string {
 func show(m *state) string {
 	var b strings.Builder
 	b.WriteString(showGrace(m.grace.left, m.grace.freed.Keys()))
-	m.AscendLeases(0, "", func(l Lease) bool {
+	m.AscendLeases(0, func(id LeaseID, _, _ string) bool {
+		l, _ := m.Lease(id)
 		left, _ := m.marks.Get(l.ID)
 		fmt.Fprintf(&b, "lease %d own=%v%s%s\n", l.ID, l.Own, showOwner(l.Principal), showLeft(left))
 		return true

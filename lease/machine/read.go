@@ -65,15 +65,9 @@ func (m *state) describeLease(l *lease) Lease {
 	return out
 }
 
-// AscendLeases calls fn in order for the leases with an ID above after, until fn returns
-// false. If principal is set, other principals' leases have only their ID.
-func (m *state) AscendLeases(after LeaseID, principal string, fn func(Lease) bool) {
-	m.leases.Ascend(after+1, func(_ LeaseID, l *lease) bool {
-		if principal != "" && l.principal() != principal {
-			return fn(Lease{ID: l.id})
-		}
-		return fn(m.describeLease(l))
-	})
+// AscendLeases calls fn in order for the leases with an ID above after, until fn returns false.
+func (m *state) AscendLeases(after LeaseID, fn func(id LeaseID, owner, principal string) bool) {
+	m.leases.Ascend(after+1, func(id LeaseID, l *lease) bool { return fn(id, l.owner(), l.principal()) })
 }
 
 // EachLease calls fn for every live lease in ID order, until fn returns false. lossy reports
@@ -320,6 +314,25 @@ func (m *state) AscendLocks(from string, fn func(Lock) bool) {
 // AscendNames is like AscendLocks, but does not describe the locks.
 func (m *state) AscendNames(from string, fn func(name string) bool) {
 	m.locks.Ascend(from, func(name string, _ *lock) bool { return fn(name) })
+}
+
+// Outline is the part of a lock that listings filter by. It is much cheaper to read than a Lock.
+type Outline struct {
+	IsDeclared, IsHeld bool
+	Mode               Mode   // of its holders
+	Metadata           []Meta // of its first holder; must not be modified
+}
+
+// Outline returns the outline of a lock.
+func (m *state) Outline(name string) (out Outline) {
+	k := m.lock(name)
+	out.IsDeclared = k != nil && k.declared
+	m.eachHolder(name, k, func(a *acquisition) bool {
+		n := m.note(a.token)
+		out.IsHeld, out.Mode, out.Metadata = true, a.mode, n.metadataOf(a)
+		return false
+	})
+	return out
 }
 
 // AscendAwaited is like AscendNames, for the locks that have waiters. It seeks past each queue.

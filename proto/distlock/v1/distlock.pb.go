@@ -1681,10 +1681,14 @@ type ListRequest struct {
 	Owner     string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
 	// Returns only locks that have waiters. The cost does not depend on the other locks.
-	// An older server ignores this field and the next, so check the locks that it returns.
+	// An older server ignores this field and the following ones, so check the locks that it returns.
 	Waiting bool `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Returns only locks whose names contain this text. The server reads every name under the prefix.
-	Contains      string `protobuf:"bytes,8,opt,name=contains,proto3" json:"contains,omitempty"`
+	Contains string `protobuf:"bytes,8,opt,name=contains,proto3" json:"contains,omitempty"`
+	// Returns only locks that are held in this mode, "exclusive" or "shared", or that are "free".
+	Mode string `protobuf:"bytes,9,opt,name=mode,proto3" json:"mode,omitempty"`
+	// Returns only locks whose first holder has this key in its metadata.
+	MetadataKey   string `protobuf:"bytes,10,opt,name=metadata_key,json=metadataKey,proto3" json:"metadata_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1771,6 +1775,20 @@ func (x *ListRequest) GetWaiting() bool {
 func (x *ListRequest) GetContains() string {
 	if x != nil {
 		return x.Contains
+	}
+	return ""
+}
+
+func (x *ListRequest) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *ListRequest) GetMetadataKey() string {
+	if x != nil {
+		return x.MetadataKey
 	}
 	return ""
 }
@@ -4737,10 +4755,14 @@ func (x *GetLeaseResponse) GetLease() *Lease {
 }
 
 type ListLeasesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	PageSize      int32                  `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	PageToken     string                 `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	Consistency   Consistency            `protobuf:"varint,3,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	PageSize    int32                  `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	PageToken   string                 `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Consistency Consistency            `protobuf:"varint,3,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
+	// Returns only leases with this owner and principal. An empty value matches anything.
+	// An older server ignores both fields, so check the leases that it returns.
+	Owner         string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Principal     string `protobuf:"bytes,5,opt,name=principal,proto3" json:"principal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4794,6 +4816,20 @@ func (x *ListLeasesRequest) GetConsistency() Consistency {
 		return x.Consistency
 	}
 	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+func (x *ListLeasesRequest) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *ListLeasesRequest) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
 }
 
 type ListLeasesResponse struct {
@@ -7684,7 +7720,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"P\n" +
 	"\vGetResponse\x12%\n" +
 	"\x04lock\x18\x01 \x01(\v2\x11.distlock.v1.LockR\x04lock\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x87\x02\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xbe\x02\n" +
 	"\vListRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -7694,7 +7730,10 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tprincipal\x18\x06 \x01(\tR\tprincipal\x12\x18\n" +
 	"\awaiting\x18\a \x01(\bR\awaiting\x12\x1a\n" +
-	"\bcontains\x18\b \x01(\tR\bcontains\"{\n" +
+	"\bcontains\x18\b \x01(\tR\bcontains\x12\x12\n" +
+	"\x04mode\x18\t \x01(\tR\x04mode\x12!\n" +
+	"\fmetadata_key\x18\n" +
+	" \x01(\tR\vmetadataKey\"{\n" +
 	"\fListResponse\x12'\n" +
 	"\x05locks\x18\x01 \x03(\v2\x11.distlock.v1.LockR\x05locks\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
@@ -7996,12 +8035,14 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12:\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"<\n" +
 	"\x10GetLeaseResponse\x12(\n" +
-	"\x05lease\x18\x01 \x01(\v2\x12.distlock.v1.LeaseR\x05lease\"\x8b\x01\n" +
+	"\x05lease\x18\x01 \x01(\v2\x12.distlock.v1.LeaseR\x05lease\"\xbf\x01\n" +
 	"\x11ListLeasesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12:\n" +
-	"\vconsistency\x18\x03 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\"h\n" +
+	"\vconsistency\x18\x03 \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tprincipal\x18\x05 \x01(\tR\tprincipal\"h\n" +
 	"\x12ListLeasesResponse\x12*\n" +
 	"\x06leases\x18\x01 \x03(\v2\x12.distlock.v1.LeaseR\x06leases\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x92\x04\n" +

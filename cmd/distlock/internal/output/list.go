@@ -15,7 +15,6 @@ type Listing[T any] struct {
 	Columns, Wide []Column
 	Name          func(T) string
 	Row           func(item T, wide bool) []string
-	Skip          func(T) bool // nil to list all
 }
 
 // Write prints the items in p's format as they arrive.
@@ -38,9 +37,6 @@ func (l Listing[T]) Write(p *Printer, w io.Writer, items iter.Seq2[T, error]) er
 	for item, err := range items {
 		if err != nil {
 			return err
-		}
-		if l.Skip != nil && l.Skip(item) {
-			continue
 		}
 		var text bytes.Buffer
 		switch p.Format {

@@ -9,6 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -29,13 +32,26 @@ func TestListFilters(t *testing.T) {
 		for _, name := range []string{"a-secret/x", "a/0007", "a/0007", "a/2499/x", "b/secret/x"} {
 			go g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{name}, Ttl: rig.Span(time.Hour), WaitForever: true})
 		}
+		shared := &pb.AcquireRequest{Names: []string{"c"}, Ttl: rig.Span(time.Hour), Mode: pb.Mode_MODE_SHARED, Metadata: map[string]string{"value": ""}}
+		if _, err := g.Locks().Acquire(op, shared); err != nil {
+			t.Fatal(err)
+		}
+		go g.Locks().Acquire(op, &pb.AcquireRequest{Names: []string{"c", "d"}, Ttl: rig.Span(time.Hour), WaitForever: true})
 		synctest.Wait()
+		if _, err := g.Locks().List(op, &pb.ListRequest{Mode: "Shared"}); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("List with an unknown mode = %v, want InvalidArgument", err)
+		}
 		for _, c := range []struct {
 			caller context.Context
 			req    *pb.ListRequest
 			want   string
 		}{
-			{op, &pb.ListRequest{Waiting: true}, "a-secret/x a/0007 a/2499/x b/secret/x"},
+			{op, &pb.ListRequest{Waiting: true}, "a-secret/x a/0007 a/2499/x b/secret/x c d"},
+			{op, &pb.ListRequest{Mode: "shared"}, "c"},
+			{op, &pb.ListRequest{Mode: "free"}, "d"},
+			{op, &pb.ListRequest{Mode: "exclusive", Waiting: true}, "a-secret/x a/0007 a/2499/x b/secret/x"},
+			{op, &pb.ListRequest{MetadataKey: "value"}, "c"},
+			{ann, &pb.ListRequest{MetadataKey: "value"}, ""},
 			{op, &pb.ListRequest{Waiting: true, Prefix: "a/", Contains: "/x"}, "a/2499/x"},
 			{op, &pb.ListRequest{Contains: "/x"}, "a-secret/x a/0001/x a/2499/x b/secret/x"},
 			{op, &pb.ListRequest{Contains: "none"}, ""},
@@ -58,6 +74,44 @@ func TestListFilters(t *testing.T) {
 			}
 			if strings.Join(got, " ") != c.want {
 				t.Errorf("List(%v) = %.200q, want %q", c.req, strings.Join(got, " "), c.want)
+			}
+		}
+	})
+}
+
+// TestLeaseFilters finds a few leases in one call, among more than the server examines at a time.
+func TestLeaseFilters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
+		grant := func(caller context.Context, owner string) {
+			if _, err := g.Leases().Grant(caller, &pb.GrantRequest{Ttl: rig.Span(time.Hour), Owner: owner}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		grant(op, "rare")
+		for range 2100 {
+			grant(op, "common")
+		}
+		grant(ann, "rare")
+		for _, c := range []struct {
+			caller context.Context
+			req    *pb.ListLeasesRequest
+			want   string
+		}{
+			{op, &pb.ListLeasesRequest{Owner: "rare"}, "token:op token:ann"},
+			{op, &pb.ListLeasesRequest{Principal: "token:ann"}, "token:ann"},
+			{op, &pb.ListLeasesRequest{Owner: "common", Principal: "token:ann"}, ""},
+			{ann, &pb.ListLeasesRequest{Owner: "rare"}, "token:ann"},
+			{ann, &pb.ListLeasesRequest{Owner: "rare", Principal: "token:op"}, ""},
+		} {
+			page, err := g.Leases().List(c.caller, c.req)
+			var got []string
+			for _, l := range page.GetLeases() {
+				got = append(got, l.GetPrincipal())
+			}
+			if err != nil || strings.Join(got, " ") != c.want || page.GetNextPageToken() != "" {
+				t.Errorf("List(%v) = %.200q, next page %q, %v; want only %q", c.req, got, page.GetNextPageToken(), err, c.want)
 			}
 		}
 	})

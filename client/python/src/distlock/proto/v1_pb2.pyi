@@ -763,14 +763,18 @@ class Link(_message.Message):
     def __init__(self, actor: _Optional[str] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ...) -> None: ...
 
 class ListLeasesRequest(_message.Message):
-    __slots__ = ["consistency", "page_size", "page_token"]
+    __slots__ = ["consistency", "owner", "page_size", "page_token", "principal"]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
+    owner: str
     page_size: int
     page_token: str
-    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ...) -> None: ...
+    principal: str
+    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class ListLeasesResponse(_message.Message):
     __slots__ = ["leases", "next_page_token"]
@@ -781,9 +785,11 @@ class ListLeasesResponse(_message.Message):
     def __init__(self, leases: _Optional[_Iterable[_Union[Lease, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ListRequest(_message.Message):
-    __slots__ = ["consistency", "contains", "owner", "page_size", "page_token", "prefix", "principal", "waiting"]
+    __slots__ = ["consistency", "contains", "metadata_key", "mode", "owner", "page_size", "page_token", "prefix", "principal", "waiting"]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     CONTAINS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_KEY_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -792,13 +798,15 @@ class ListRequest(_message.Message):
     WAITING_FIELD_NUMBER: _ClassVar[int]
     consistency: Consistency
     contains: str
+    metadata_key: str
+    mode: str
     owner: str
     page_size: int
     page_token: str
     prefix: str
     principal: str
     waiting: bool
-    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., waiting: bool = ..., contains: _Optional[str] = ...) -> None: ...
+    def __init__(self, prefix: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., waiting: bool = ..., contains: _Optional[str] = ..., mode: _Optional[str] = ..., metadata_key: _Optional[str] = ...) -> None: ...
 
 class ListResponse(_message.Message):
     __slots__ = ["locks", "next_page_token", "revision"]
