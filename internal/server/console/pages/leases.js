@@ -9,8 +9,18 @@ import { table } from './table.js';
 import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
 import { containing, facts, filters, mark, metadata, more, emptyState, ownerLink, remaining, to, ownerFlags } from './views.js';
 
-/** The latest listing, cached per principal so that changing a filter needs no request. */
+/** The latest listing. It is reused for other filters, unless there are so many leases that the server must filter them. */
 let cache = {};
+const maxUnfiltered = 10_000;
+const maxLeases = 100_000; // beyond that, the list is truncated
+
+/** Returns the listing for a filter. @type {(app: any, filter: Record<string, string>) => object} */
+function listingFor(app, { owner, principal }) {
+  const query = app.pulse.status?.leases > maxUnfiltered ? { owner, principal } : {};
+  const key = JSON.stringify([app.principal, query]);
+  if (cache.key !== key) cache = { key, all: [], fetchedAt: 0, reading: true, failure: null, read: throttled(() => list(app, query)) };
+  return cache;
+}
 
 /** @type {Record<string, import('./order.js').SortKey>} */
 const sortKeys = {
@@ -21,20 +31,20 @@ const sortKeys = {
 };
 
 export function leases(app, filter) {
-  if (cache.by !== app.principal) cache = { by: app.principal, all: [], fetchedAt: 0, reading: true, failure: null, read: throttled(() => list(app)) };
-  const listing = cache, order = orderOf('leases', filter, sortKeys), contains = containing(filter.search);
+  const order = orderOf('leases', filter, sortKeys), contains = containing(filter.search);
   const matches = l => (!filter.owner || l.owner === filter.owner) && (!filter.principal || l.principal === filter.principal) && contains(l.owner);
   let source, items; // the listing that was last sorted, and the result
   return {
     title: 'Leases',
     command: withSearch(command('lease ls', '', ...ownerFlags(filter)), filter.search),
-    tick: listing.read, // leases have no events, so poll
+    tick: () => listingFor(app, filter).read(), // leases have no events, so poll
 
     render() {
-      const { all, fetchedAt, failure, reading } = listing;
+      const { all, fetchedAt, failure, reading } = listingFor(app, filter);
       if (source !== all) [source, items] = [all, all.filter(matches).sort(order.compare)];
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)])),
+        h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)],
+          all.length >= maxLeases && ', list truncated: filter by owner or principal')),
         filters('leases', filter, [['search', 'Search', 'part of an owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
           label: 'Leases', items, order, key: l => String(l.leaseId),
@@ -50,14 +60,15 @@ export function leases(app, filter) {
 const maxLocksShown = 5; // locks shown per hold
 const rest = names => names.length > 0 && h('span', { class: 'quiet', title: names.map(visible).join('\n') }, ` and ${count(names.length)} more`);
 
-async function list(app) {
+async function list(app, query) {
   const listing = cache, begun = Date.now();
   try {
     const found = [];
-    for await (const page of pages('leases/list')) {
+    for await (const page of pages('leases/list', query)) {
       for (const lease of page.leases) found.push({ ...lease, fetchedAt: Date.now() });
       if (listing.all.length <= found.length) Object.assign(listing, { all: [...found], fetchedAt: begun });
       app.paint();
+      if (found.length >= maxLeases || listing !== cache) break;
     }
     Object.assign(listing, { all: found, fetchedAt: begun, failure: null });
   } catch (error) {

@@ -4,7 +4,7 @@ import { Failure, pages, read, serverNow, watch } from './api.js';
 import { milliseconds } from './format.js';
 
 /** The maximum number of cached locks. Beyond that, the user must filter by prefix. */
-const maxLocks = 300_000;
+export const maxLocks = 300_000;
 const maxEvents = 2_000; // for the history of a lock
 const retryDelay = 1_000; // ms
 
@@ -48,6 +48,7 @@ export class Live {
   full = false; // there are more locks than the cache allows
   version = 0; // incremented on every change
   prefix = ''; // only names with this prefix are cached
+  narrowing = {}; // filters for the server; if there are any, the cache lacks most other locks
   caching = false; // whether any lock is cached; without that, only the events are followed
   names = []; // sorted
   locks = new Map();
@@ -123,20 +124,27 @@ export class Live {
     }
   }
 
-  /** Ensures that the cache covers the names with a prefix, up to its size limit. */
-  want(prefix) {
-    const covers = this.caching && prefix.startsWith(this.prefix) && (!this.full || prefix === this.prefix);
-    if (!covers) this.#select(prefix, true);
+  /**
+   * Ensures that the cache covers the names with a prefix, up to its size limit.
+   * @param {string} prefix @param {object} narrowing the fields of a List request that the wanted locks match
+   */
+  want(prefix, narrowing = {}) {
+    const coversNames = prefix === this.prefix || (prefix.startsWith(this.prefix) && !this.full);
+    const isSameFilter = JSON.stringify(narrowing) === JSON.stringify(this.narrowing);
+    if (!this.caching || !coversNames || !isSameFilter) this.#select(prefix, true, narrowing);
   }
+
+  /** Whether the server has filtered the cached locks. */
+  get isNarrowed() { return Object.values(this.narrowing).some(Boolean); }
 
   /** Ensures that the events of all locks are followed, without loading any lock. */
   wantEvents() {
     if (this.prefix) this.#select('', false);
   }
 
-  /** @param {string} prefix @param {boolean} caching */
-  #select(prefix, caching) {
-    [this.prefix, this.caching] = [prefix, caching];
+  /** @param {string} prefix @param {boolean} caching @param {object} narrowing */
+  #select(prefix, caching, narrowing = {}) {
+    [this.prefix, this.caching, this.narrowing] = [prefix, caching, narrowing];
     if (this.#controller) this.restart(); // otherwise the page is still starting
   }
 
@@ -165,7 +173,7 @@ export class Live {
       this.failure = error;
     }
     let begun = false;
-    for await (const page of pages('locks/list', { prefix: this.prefix, pageSize: this.caching ? 1000 : 1 })) {
+    for await (const page of pages('locks/list', { ...this.narrowing, prefix: this.prefix, pageSize: this.caching ? 1000 : 1 })) {
       if (signal.aborted) return;
       if (!begun) this.#clear(); // keep showing the stale locks until the first page arrives
       begun = true;
@@ -219,12 +227,19 @@ export class Live {
     }
   }
 
+  // Returns the state before an event of a lock that is not cached. Unless the cache has all locks, it may be held.
+  #unknown(e) {
+    const lock = empty(e.name);
+    if (this.full || this.isNarrowed) Object.assign(lock, { partial: true, holderCount: e.kind === 'changed' ? 1 : 0 });
+    return lock;
+  }
+
   #apply(e) {
     this.onEvent?.(e);
     this.events.push(e);
     if (this.events.length > 2 * maxEvents) this.events = this.events.slice(-maxEvents);
     if (!this.caching) return;
-    const lock = this.locks.get(e.name) ?? empty(e.name);
+    const lock = this.locks.get(e.name) ?? this.#unknown(e);
     if (e.revision <= lock.revision) return;
     lock.revision = e.revision;
     const removeWaiter = () => {

@@ -2,7 +2,7 @@
 
 import { throttled, pages } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { hasUnlisted } from './live.js';
+import { hasUnlisted, maxLocks } from './live.js';
 import { orderOf } from './order.js';
 import { table } from './table.js';
 import { command, count, plural, since, withSearch } from './format.js';
@@ -112,20 +112,42 @@ const cells = (lock, role) => {
 
 const nameFields = [['search', 'Search', 'name or holder'], ['prefix', 'Name prefix', 'orders/']];
 
-export function locks({ live }, filter) {
-  live.want(filter.prefix ?? '');
+/** Up to this many locks, a list downloads all of them, so that a change of its filter needs no request. */
+const maxUnfiltered = 10_000;
+
+/**
+ * Loads the locks for a list. The server can search only names, and only in their exact case, so it does that as a last resort.
+ * @param {{live: import('./live.js').Live, pulse: {status: any}}} app
+ * @param {Record<string, string>} filter
+ * @param {string} [metadataKey]
+ */
+function load({ live, pulse }, { prefix = '', search, owner, principal, waiting }, metadataKey) {
+  const all = pulse.status?.locks ?? 0, contains = all > maxLocks && !prefix ? search : undefined;
+  const narrowing = { waiting: waiting && true, owner, principal, contains, metadataKey };
+  // The lower threshold keeps a list from reloading whenever the count crosses the limit.
+  const isLarge = all > (live.isNarrowed ? maxUnfiltered / 2 : maxUnfiltered);
+  live.want(prefix, isLarge ? Object.fromEntries(Object.entries(narrowing).filter(([, value]) => value)) : {});
+}
+
+/** Says which locks a list cannot show. @param {import('./live.js').Live} live */
+const omissions = live => [live.narrowing.contains && ', searching only names in their exact case', live.full && ', list truncated: filter by prefix'];
+
+export function locks(app, filter) {
+  const { live } = app;
+  load(app, filter);
   const selector = new LockSelector(live, 'locks', filter);
   return {
     title: 'Locks',
     command: withSearch(command('lock ls', filter.prefix, ...ownerFlags(filter), filter.waiting && '--waiting'), filter.search),
     tick: selector.queryServer,
     render() {
-      const items = selector.select();
+      load(app, filter); // the status may have arrived since
+      const items = selector.select(), all = live.isNarrowed ? app.pulse.status.locks : live.names.length;
       const some = Object.entries(filter).some(([name, value]) => name !== 'sort' && value);
-      const openFree = filter.prefix && live.read && !live.get(filter.prefix) && h('a', { href: to.lock(filter.prefix) }, 'Open the free lock ', bdi(filter.prefix));
+      const openFree = filter.prefix && live.read && !live.isNarrowed && !live.get(filter.prefix) && h('a', { href: to.lock(filter.prefix) }, 'Open the free lock ', bdi(filter.prefix));
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Locks'), h('p', { role: 'status' }, (live.read || items.length > 0) && (some ? `${count(items.length)} of ${plural(live.names.length, 'lock')}` : plural(items.length, 'lock')),
-          live.state === 'loading' && items.length > 0 && ', loading more', live.full && ', list truncated: filter by prefix'), h('p', {}, openFree)),
+        h('header', { class: 'head' }, h('h1', {}, 'Locks'), h('p', { role: 'status' }, (live.read || items.length > 0) && (some ? `${count(items.length)} of ${plural(all, 'lock')}` : plural(items.length, 'lock')),
+          live.state === 'loading' && items.length > 0 && ', loading more', omissions(live)), h('p', {}, openFree)),
         filters('locks', filter, [...nameFields, ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing'], ['waiting', 'Has waiters']]),
         items.length ? table({
           label: 'Locks', layout: 'locks', items, order: selector.order, key: lock => lock.name, cells: lock => cells(lock, selector.role(lock)),
@@ -141,8 +163,9 @@ export function locks({ live }, filter) {
 }
 
 /** Lists elections: locks whose holder, the leader, publishes a value such as its address. */
-export function elections({ live }, filter) {
-  live.want(filter.prefix ?? '');
+export function elections(app, filter) {
+  const { live } = app;
+  load(app, filter, 'value');
   const selector = new LockSelector(live, 'elections', filter);
   const ls = withSearch(command('lock ls', filter.prefix, '-o', 'wide'), filter.search);
   let held, items, partial; // the last selection, its locks with a value, and those that may have one
@@ -150,6 +173,7 @@ export function elections({ live }, filter) {
     title: 'Elections',
     command: ls && `${ls} | grep value=`,
     render() {
+      load(app, filter, 'value');
       if (held !== selector.select()) {
         held = selector.select();
         items = held.filter(lock => lock.holders[0]?.metadata.value !== undefined);
@@ -157,7 +181,7 @@ export function elections({ live }, filter) {
       }
       live.complete(partial.filter(lock => lock.partial));
       return [
-        h('header', { class: 'head' }, h('h1', {}, 'Elections'), h('p', { role: 'status' }, live.read && plural(items.length, 'leader'))),
+        h('header', { class: 'head' }, h('h1', {}, 'Elections'), h('p', { role: 'status' }, live.read && plural(items.length, 'leader'), omissions(live))),
         filters('elections', filter, nameFields),
         items.length ? table({
           label: 'Elections', items, order: selector.order, key: lock => lock.name,

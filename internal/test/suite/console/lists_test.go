@@ -1,6 +1,7 @@
 package console
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -77,4 +78,36 @@ func TestWorkers(t *testing.T) {
 	n.call("locks/acquire", object{"names": []string{markup + "/items/b"}, "ttl": "1h", "owner": "sick", "metadata": object{"distlock.failing": markup}}, "")
 	p.waitForText("lists differ), 1 failing")
 	p.waitForText("1 failing " + markup)
+}
+
+// TestServerFiltersLargeLists checks that a filtered list of many locks downloads few of them, and stays correct.
+func TestServerFiltersLargeLists(t *testing.T) {
+	n := serve(t, "--in-memory").ready()
+	for batch := range 201 {
+		var names []string
+		for i := range 50 {
+			names = append(names, fmt.Sprintf("bulk/%03d/%02d", batch, i))
+		}
+		n.call("locks/acquire", object{"names": names, "ttl": "1h", "owner": "bulk"}, "")
+	}
+	token := n.hold("late", "zoe")
+	n.enqueue(object{"names": []string{"late"}, "owner": "bob"})
+	p := openPage(t, n, "#/")
+	p.waitForText("10,051 locks")
+	p.goTo("#/locks?waiting=yes")
+	p.waitForText("1 of 10,051 locks")
+	n.enqueue(object{"names": []string{"bulk/007/07"}, "owner": "eve"}) // its holder is not in the cache
+	p.waitForAll(".list td.who", "bulk,zoe")
+
+	p.goTo("#/elections")
+	p.waitForText("No elections")
+	n.call("locks/set-metadata", object{"name": "late", "token": token, "metadata": object{"value": "10.0.0.7"}}, "")
+	p.waitForAll(".list td.name a", "late")
+	const downloaded = "performance.getEntriesByType('resource').filter(r => r.name.includes('locks/list')).reduce((n, r) => n + r.decodedBodySize, 0)"
+	if bytes := get(p, chromedp.Evaluate[int](downloaded)); bytes == 0 || bytes > 200_000 {
+		t.Errorf("the lists downloaded %d bytes, want only the matching locks", bytes)
+	}
+
+	p.goTo("#/locks")
+	p.waitFor("document.querySelector('.head [role=status]')?.textContent === '10,051 locks'")
 }
