@@ -43,7 +43,7 @@ func (cl *claim) run() {
 	cl.stop(nil)
 	switch {
 	case wasStopped:
-	case isRefusal(err):
+	case isPermanent(err):
 		w.report(cl.item, err)
 		w.pause(cl.member, jitter(lastRestartPause))
 	case errors.Is(err, ErrExhausted):

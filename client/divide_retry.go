@@ -84,7 +84,7 @@ func (cl *claim) publishFailure(l *Lock, failure *string) {
 	}
 	cl.w.tasks.Go(func() {
 		for cl.ctx.Err() == nil {
-			if err := l.updateMetadata(cl.ctx, withLatest); err == nil || isRefusal(err) {
+			if err := l.updateMetadata(cl.ctx, withLatest); err == nil || isPermanent(err) {
 				return
 			}
 			cl.w.pause(cl.ctx, jitter(cl.w.refresh))

@@ -58,15 +58,15 @@ func (w *worker) run(ctx context.Context, items Items, first division.List) erro
 			return ctx.Err()
 		case w.client.renewal.isClosed():
 			return ErrClosed
-		case isRefusal(err):
+		case isPermanent(err):
 			return err
 		}
 		w.pause(running, jitter(rejoinPause))
 	}
 }
 
-// isRefusal reports whether an error will last until the program or the policy changes.
-func isRefusal(err error) bool {
+// isPermanent reports whether an error will last until the program or the policy changes.
+func isPermanent(err error) bool {
 	return errors.Is(err, ErrDenied) || errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnauthenticated)
 }
 
@@ -193,7 +193,7 @@ func (w *worker) announce(ctx context.Context, lease *Lease) error {
 		}
 		next, err := lease.Acquire(ctx, name)
 		switch {
-		case isRefusal(err):
+		case isPermanent(err):
 			return err
 		case err != nil:
 			w.reportLimit(err)
@@ -214,7 +214,7 @@ func (w *worker) follow(ctx context.Context) error {
 		err := w.listAndWatch(round)
 		hasFailed := round.Err() == nil
 		cancel()
-		if isRefusal(err) {
+		if isPermanent(err) {
 			return err
 		}
 		if hasFailed {

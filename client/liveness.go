@@ -109,7 +109,7 @@ func (cs *connections) probe(conn *connection) {
 	conn.probedAt = time.Now()
 	received := conn.received.Load()
 	cs.group.Go(func() {
-		ctx, cancel := context.WithTimeout(cs.ctx, maxPatience)
+		ctx, cancel := context.WithTimeout(cs.ctx, maxAdaptiveTimeout)
 		defer cancel()
 		_, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		cs.mu.Lock()
@@ -118,7 +118,7 @@ func (cs *connections) probe(conn *connection) {
 		conn.probedAt = time.Time{}
 		switch {
 		case e.conn != conn:
-		case err == nil || (took < maxPatience && conn.isConnected()): // a proxy may reject health checks
+		case err == nil || (took < maxAdaptiveTimeout && conn.isConnected()): // a proxy may reject health checks
 			conn.received.Add(1)
 			e.silence.checked(took)
 			e.dials = backoff{}

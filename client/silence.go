@@ -8,16 +8,16 @@ import (
 const (
 	minSilence, maxSilence = 250 * time.Millisecond, time.Second
 	ticksPerTimeout        = 4
-	// A slow server may be silent for patienceFactor times its last response time, up to maxPatience.
-	patienceFactor = 3
-	maxPatience    = 10 * time.Second
+	// A slow server may be silent for responseTimeFactor times its last response time, up to maxAdaptiveTimeout.
+	responseTimeFactor = 3
+	maxAdaptiveTimeout = 10 * time.Second
 )
 
 // silence decides when to probe, leave and redial one endpoint. It does no I/O, and counts ticks instead of
 // reading a clock. conformance/rules/silence.txt specifies it.
 type silence struct {
-	quiet    time.Duration // how long nothing has arrived while a call has waited
-	patience time.Duration // extends the timeout for a server that has proved slow
+	quiet           time.Duration // how long nothing has arrived while a call has waited
+	adaptiveTimeout time.Duration // extends the timeout for a server that has proved slow
 }
 
 // circumstances is what those decisions depend on besides.
@@ -50,7 +50,7 @@ func (s *silence) tick(c circumstances) silenceStep {
 	interval := tickInterval(c.shortestTTL)
 	timeout := ticksPerTimeout * interval
 	if c.isConnected {
-		timeout = max(timeout, s.patience)
+		timeout = max(timeout, s.adaptiveTimeout)
 	} else if c.sawSilence { // much of the lease is used up, and the dial continues in the background
 		timeout /= 2
 	}
@@ -67,31 +67,37 @@ func (s *silence) tick(c circumstances) silenceStep {
 	return stepWait
 }
 
-func (s *silence) checked(took time.Duration) { s.patience = min(patienceFactor*took, maxPatience) }
+func (s *silence) checked(took time.Duration) {
+	s.adaptiveTimeout = min(responseTimeFactor*took, maxAdaptiveTimeout)
+}
 
 // renewed never raises the timeout, because the renewal may have waited for the leader or a disk.
-func (s *silence) renewed(took time.Duration) { s.patience = min(s.patience, patienceFactor*took) }
+func (s *silence) renewed(took time.Duration) {
+	s.adaptiveTimeout = min(s.adaptiveTimeout, responseTimeFactor*took)
+}
 
 // redirected gives a follower time, because after a failover it may be forwarding thousands of renewals.
-func (s *silence) redirected(shortestTTL time.Duration) { s.patience = min(shortestTTL/3, maxPatience) }
+func (s *silence) redirected(shortestTTL time.Duration) {
+	s.adaptiveTimeout = min(shortestTTL/3, maxAdaptiveTimeout)
+}
 
 // redial reports whether to replace a silent connection, whose probe has been unanswered for some time. After a
 // restart, thousands of clients may be queued for a handshake, and dialing again would slow down all of them.
 // But once a server has gone silent, a load balancer may have led the handshake to it too.
 func (s *silence) redial(unanswered time.Duration, c circumstances) bool {
-	timeout := max(ticksPerTimeout*tickInterval(c.shortestTTL), s.patience)
+	timeout := max(ticksPerTimeout*tickInterval(c.shortestTTL), s.adaptiveTimeout)
 	wait := timeout / 2
 	switch {
 	case !c.sawSilence:
 		wait = max(wait, c.shortestTTL/4)
 	case c.isConnected:
 		wait = 0
-	case c.isLone && timeout < maxPatience: // the first tries must fit into a short TTL
+	case c.isLone && timeout < maxAdaptiveTimeout: // the first tries must fit into a short TTL
 		wait /= 2
 	}
 	if unanswered < wait {
 		return false
 	}
-	s.patience = min(2*timeout, maxPatience) // it may only be slow
+	s.adaptiveTimeout = min(2*timeout, maxAdaptiveTimeout) // it may only be slow
 	return true
 }

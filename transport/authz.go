@@ -208,12 +208,12 @@ func abovePolicyLimit(field, key string, limit time.Duration, subject string) er
 	return &lease.InvalidError{Field: field, Msg: "must be at most " + limit.String() + " for " + subject + " (policy limit " + key + ")"}
 }
 
-// unlessRepeated returns refusal, unless op retries a request that is already queued or
+// unlessRepeated returns rejection, unless op retries a request that is already queued or
 // granted. A client retries when its connection breaks. If the retry were rejected, the request
 // would keep its queue position, and the lock would be granted with no client to receive it.
-func (c *caller) unlessRepeated(op *lease.AcquireRequest, refusal error) error {
+func (c *caller) unlessRepeated(op *lease.AcquireRequest, rejection error) error {
 	if op.Request == 0 {
-		return refusal
+		return rejection
 	}
 	// A node that is about to lead may not know the request yet.
 	if s := c.gate.m.Status(); !s.Leader {
@@ -222,7 +222,7 @@ func (c *caller) unlessRepeated(op *lease.AcquireRequest, refusal error) error {
 	if c.gate.m.Repeats(op) {
 		return nil
 	}
-	return refusal
+	return rejection
 }
 
 // rejectAsLeader audits a rejection and returns it. On a follower it returns a

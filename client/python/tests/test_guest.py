@@ -350,7 +350,7 @@ def test_late_timer_waits_for_more_turns(late: float, polls: int) -> None:
 
     loop: Any = eventloop.Loop()
     loop._select, loop.time = select, lambda: time[-1]
-    loop.call_soon(eventloop.PatientTimer, 1, loop.stop)
+    loop.call_soon(eventloop.ResponseTimer, 1, loop.stop)
     loop.run_forever()
     loop.close()
     assert (len(time) - 1, round(loop.lag, 3)) == (polls, late)

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { DialLimit, MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, renewalPause, repeatAfter, roundPause } from "../src/worker/backoff.js";
 import { Choice, type State, STATES } from "../src/worker/choice.js";
-import { Circumstances, Patience, Silence } from "../src/worker/silence.js";
+import { Circumstances, AdaptiveTimeout, Silence } from "../src/worker/silence.js";
 
 const directory = new URL("../../../../conformance/rules/", import.meta.url);
 
@@ -30,8 +30,8 @@ function pauseEvents(): Events {
 
 function silenceEvents(): Events {
   const circumstances = new Circumstances();
-  const patience = new Patience(circumstances);
-  const silence = new Silence(patience);
+  const adaptiveTimeout = new AdaptiveTimeout(circumstances);
+  const silence = new Silence(adaptiveTimeout);
   let isConnected = true;
   return {
     ttl: ([ttl]) => void (circumstances.shortestTtl = Number(ttl)),
@@ -42,9 +42,9 @@ function silenceEvents(): Events {
     interval: () => circumstances.tickInterval,
     heard: () => silence.restart(),
     ticks: (_, length) => Array.from({ length }, () => silence.tick(isConnected)).join(" "),
-    checked: ([took]) => patience.checked(Number(took)),
-    renewed: ([took]) => patience.renewed(Number(took)),
-    redial: ([unanswered]) => dialOrWait(patience.redial(Number(unanswered), isConnected)),
+    checked: ([took]) => adaptiveTimeout.checked(Number(took)),
+    renewed: ([took]) => adaptiveTimeout.renewed(Number(took)),
+    redial: ([unanswered]) => dialOrWait(adaptiveTimeout.redial(Number(unanswered), isConnected)),
   };
 }
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { test, type TestContext } from "node:test";
 import type { Outgoing } from "../src/worker/request.js";
-import { Circumstances, Patience } from "../src/worker/silence.js";
+import { Circumstances, AdaptiveTimeout } from "../src/worker/silence.js";
 import { Streamer } from "../src/worker/streamer.js";
 import { nextTurn, stall, virtualTime } from "./virtual.mjs";
 
@@ -52,7 +52,7 @@ class Fixture {
     const record = (name: string) => (): void => void this.events.push(name);
     const events = { ready: record("ready"), suspect: record("suspect"), silent: record("silent"), ended: record("ended"), pushed: record("pushed") };
     const dial = (): FakeSocket => this.sockets[this.sockets.push(new FakeSocket()) - 1];
-    this.streamer = new Streamer({ token: () => this.token, dial }, new Patience(new Circumstances()), events);
+    this.streamer = new Streamer({ token: () => this.token, dial }, new AdaptiveTimeout(new Circumstances()), events);
     this.streamer.get("");
     this.streamer.open();
   }
@@ -192,7 +192,7 @@ test("silence fails a wait, but a renewal and the stream count if the server res
   const fixture = await Fixture.ready(t);
   const { streamer, socket, advance, events } = fixture;
   const wait = assert.rejects(fixture.send(), { silent: true });
-  const renewal = fixture.send({ path: "leases/keep-alive", patient: true });
+  const renewal = fixture.send({ path: "leases/keep-alive", outlastsSilence: true });
   await advance(500);
   assert.deepEqual(socket.operations.at(-1), { id: 4, keepAlive: {} });
   await advance(500);
@@ -211,7 +211,7 @@ test("silence fails a wait, but a renewal and the stream count if the server res
 test("a silent stream is closed after ten seconds, or replaced when an HTTP request succeeds", async (t) => {
   const fixture = await Fixture.ready(t);
   const { streamer, socket, sockets, advance } = fixture;
-  const renewal = assert.rejects(fixture.send({ path: "leases/keep-alive", patient: true }), { silent: true });
+  const renewal = assert.rejects(fixture.send({ path: "leases/keep-alive", outlastsSilence: true }), { silent: true });
   await advance(1000);
   streamer.recordSuccess();
   assert.deepEqual([sockets.length, socket.terminated], [2, false]);

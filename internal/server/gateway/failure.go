@@ -88,18 +88,18 @@ func Fail(w http.ResponseWriter, err error) {
 
 // reject writes an error response for a request that never reaches the gRPC server.
 func reject(w http.ResponseWriter, code int, field, format string, args ...any) {
-	countRefusal(w, reason.InvalidArgument)
+	countRejection(w, reason.InvalidArgument)
 	write(w, code, append(Marshal(invalidFailure(&FieldError{field, fmt.Sprintf(format, args...)})), '\n'))
 }
 
 // rejectExhausted is like reject, for a request that exceeds a limit.
 func rejectExhausted(w http.ResponseWriter, message string) {
 	f := &pb.Failure{Code: int32(codes.ResourceExhausted), Message: message, Reason: reason.ResourceExhausted}
-	countRefusal(w, f.Reason)
+	countRejection(w, f.Reason)
 	write(w, http.StatusTooManyRequests, append(Marshal(f), '\n'))
 }
 
-func countRefusal(w http.ResponseWriter, why string) {
+func countRejection(w http.ResponseWriter, why string) {
 	if a, ok := w.(*responseWriter); ok {
 		a.refused(why)
 	}

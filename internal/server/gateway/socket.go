@@ -70,7 +70,7 @@ func (a *api) openSocket(w http.ResponseWriter, r *http.Request) error {
 	s.serve(ctx, cancel)
 	cause := context.Cause(ctx)
 	if _, isMistake := errors.AsType[*FieldError](cause); isMistake && !errors.Is(cause, errIdle) {
-		countRefusal(w, reason.InvalidArgument)
+		countRejection(w, reason.InvalidArgument)
 	}
 	return nil
 }

@@ -21,10 +21,10 @@ const (
 	// take slowSync longer, and slowFactor times as long.
 	slowSync   = 50 * time.Millisecond
 	slowFactor = 3
-	// A leader hands over once its disk has been much slower for minPatience. That time doubles with
-	// each handover, in case the slowness follows the leadership, and is reset after maxPatience.
-	minPatience, maxPatience = 3 * time.Second, 10 * time.Minute
-	slowLogInterval          = 10 * time.Minute
+	// A leader hands over once its disk has been much slower for minHandoverDelay. That time doubles with
+	// each handover, in case the slowness follows the leadership, and is reset after maxHandoverDelay.
+	minHandoverDelay, maxHandoverDelay = 3 * time.Second, 10 * time.Minute
+	slowLogInterval                    = 10 * time.Minute
 )
 
 func isMuchSlower(syncTime, than time.Duration) bool {
@@ -40,14 +40,14 @@ type diskWatch struct {
 	handing    atomic.Bool // a handover is in progress
 
 	// Only run's goroutine uses these.
-	stall      stallWatch
-	lastIndex  uint64
-	sampledAt  time.Time
-	slow       tally // how long the disk has been slow
-	slower     tally // how long it has been much slower than a majority's
-	loggedAt   time.Time
-	patience   time.Duration
-	handedOver time.Time
+	stall         stallWatch
+	lastIndex     uint64
+	sampledAt     time.Time
+	slow          tally // how long the disk has been slow
+	slower        tally // how long it has been much slower than a majority's
+	loggedAt      time.Time
+	handoverDelay time.Duration
+	handedOver    time.Time
 }
 
 // tally adds up the time in which a condition holds, less the time in which it does not.
@@ -90,11 +90,11 @@ func (w *diskWatch) checkSpeed() {
 	}
 	isSlower := len(faster) >= w.quorum()
 	w.slower.add(elapsed, isSlower)
-	if time.Since(w.handedOver) > maxPatience+w.patience {
-		w.patience = minPatience
+	if time.Since(w.handedOver) > maxHandoverDelay+w.handoverDelay {
+		w.handoverDelay = minHandoverDelay
 	}
-	if isSlower && w.slower.total >= w.patience {
-		w.slower, w.patience, w.handedOver = tally{}, min(2*w.patience, maxPatience), time.Now()
+	if isSlower && w.slower.total >= w.handoverDelay {
+		w.slower, w.handoverDelay, w.handedOver = tally{}, min(2*w.handoverDelay, maxHandoverDelay), time.Now()
 		w.handing.Store(true)
 		w.life.tryGo(func() { w.handOver(faster[0]) }) // the disk may still stall meanwhile
 	}

@@ -362,7 +362,7 @@ func TestHandoversBackOff(t *testing.T) {
 			s.leader(leader.nodeID)
 			tenures = append(tenures, time.Since(began))
 		}
-		if slices.Max(tenures) < 4*minPatience {
+		if slices.Max(tenures) < 4*minHandoverDelay {
 			t.Errorf("tenures = %v, want them to double for each member", tenures)
 		}
 	})

@@ -8,7 +8,7 @@ from typing import Any, Callable, Deque, Dict, List, Optional, Tuple
 from .clock import now
 from .connection import Connection, Headers, Priority, Rpc
 from .errors import CONNECTION_LOST, NO_RESPONSE, DistlockError, TransientError
-from .eventloop import PatientTimer
+from .eventloop import ResponseTimer
 from .proto import v1_pb2 as pb
 
 FOREVER = float("inf")
@@ -133,7 +133,7 @@ class Call:
         if self.done:
             return
         self._event = asyncio.Event()
-        timer = PatientTimer(self.sent + self.timeout - now(), lambda: self.cancel(NO_RESPONSE)) if self.timeout < FOREVER else None
+        timer = ResponseTimer(self.sent + self.timeout - now(), lambda: self.cancel(NO_RESPONSE)) if self.timeout < FOREVER else None
         try:
             await self._event.wait()
         finally:

@@ -16,7 +16,7 @@ from .connection import HEALTH_CHECK, Connection, Priority, Rpc
 from .credentials import TLSFiles
 from .errors import CONNECTION_LOST, NO_RESPONSE, TransientError
 from .hosts import Host
-from .silence import MAX_PATIENCE, Circumstances, Silence
+from .silence import MAX_ADAPTIVE_TIMEOUT, Circumstances, Silence
 
 MAX_ENDPOINTS = 32  # limits those that lookups and redirects add
 STANDBY_PAUSE = 15.0  # seconds between dials of an endpoint that no call needs
@@ -103,7 +103,7 @@ class Endpoint:
             else:
                 self.close()
 
-        timer = asyncio.get_running_loop().call_later(MAX_PATIENCE, finish)
+        timer = asyncio.get_running_loop().call_later(MAX_ADAPTIVE_TIMEOUT, finish)
         check = Rpc(HEALTH_CHECK, (), lambda _: None, finish, Priority.URGENT)
         connection.start(check, b"")
 

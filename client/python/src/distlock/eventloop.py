@@ -14,7 +14,7 @@ from .clock import monotonic, thread_time
 from .forks import getpid
 
 LATE_MARGIN = 0.05  # seconds after which a timer counts as late
-MAX_LATE_TIMERS = 4  # in a row; see PatientTimer
+MAX_LATE_TIMERS = 4  # in a row; see ResponseTimer
 MAX_SKIPPED_POLLS = 8  # iterations in a row that only run callbacks
 MAX_LAG_MEMORY = 15.0  # seconds
 
@@ -72,7 +72,7 @@ async def poll() -> None:
         await asyncio.sleep(0)
 
 
-class PatientTimer:
+class ResponseTimer:
     """A timeout for a response. If it fires late, it waits a little longer, because the response may be waiting for this thread."""
 
     def __init__(self, delay: float, callback: Callable[[], object]) -> None:

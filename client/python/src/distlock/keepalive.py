@@ -6,7 +6,7 @@ A call such as force_release cannot be retried, so it must not be the one to fin
 import asyncio
 from typing import Callable
 
-from .eventloop import PatientTimer
+from .eventloop import ResponseTimer
 
 PING_INTERVAL = 10.0  # seconds of silence before a ping; servers disconnect a client that pings within five
 PING_TIMEOUT = 5.0  # seconds
@@ -43,4 +43,4 @@ class Keepalive:
             else:
                 self._schedule(self._received_at + PING_INTERVAL - self._loop.time(), self._send_ping)
 
-        self._timer = PatientTimer(delay, check)
+        self._timer = ResponseTimer(delay, check)

@@ -8,7 +8,7 @@ from typing import Optional, Tuple
 
 from .connection import Connection
 from .endpoints import Endpoints
-from .eventloop import PatientTimer
+from .eventloop import ResponseTimer
 from .silence import Step, tick_interval
 
 
@@ -18,7 +18,7 @@ class Liveness:
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
         self._waiting = 0
-        self._timer: Optional[PatientTimer] = None
+        self._timer: Optional[ResponseTimer] = None
         self._progress: Tuple[Optional[Connection], float] = None, 0  # as of the last tick
 
     def __enter__(self) -> None:
@@ -45,7 +45,7 @@ class Liveness:
         return connection, connection.heard if connection else 0
 
     def _schedule(self) -> None:
-        self._timer = PatientTimer(tick_interval(self._endpoints.shortest_ttl), self._tick)
+        self._timer = ResponseTimer(tick_interval(self._endpoints.shortest_ttl), self._tick)
 
     def _tick(self) -> None:
         self._timer = None

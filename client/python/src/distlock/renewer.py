@@ -372,8 +372,8 @@ def renewal_due(lease: LeaseState) -> float:
     interval = min(lease.ttl / (12 if lease.lagging else 3), MAX_RENEW_INTERVAL)
     interval = max(interval - 3 * lag(), interval / 4)
     needed = 0 if lease.stale or lease.awaited >= lease.acknowledged else lease.sent + interval
-    patience = min(repeat_after(lease.ttl), MAX_SHARING_DELAY if lease.stale or lease.awaited == lease.renewals else FOREVER)
-    return max(needed, max(lease.last_attempt + patience, lease.held_until) if lease.retry_at is None else lease.retry_at)
+    repeat_delay = min(repeat_after(lease.ttl), MAX_SHARING_DELAY if lease.stale or lease.awaited == lease.renewals else FOREVER)
+    return max(needed, max(lease.last_attempt + repeat_delay, lease.held_until) if lease.retry_at is None else lease.retry_at)
 
 
 def hasten_retry(lease: LeaseState) -> None:

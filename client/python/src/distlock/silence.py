@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 MIN_SILENCE, MAX_SILENCE = 0.25, 1.0  # seconds
 TICKS = 4  # in one silence timeout
-PATIENCE_FACTOR, MAX_PATIENCE = 3, 10.0  # a slow server may be silent for this multiple of its response time, up to so many seconds
+RESPONSE_TIME_FACTOR, MAX_ADAPTIVE_TIMEOUT = 3, 10.0  # a slow server may be silent for this multiple of its response time, up to so many seconds
 
 
 class Circumstances(NamedTuple):
@@ -37,7 +37,7 @@ class Silence:
 
     def __init__(self) -> None:
         self._ticks = 0  # in which nothing has arrived while a call has waited
-        self._patience = 0.0  # extends the timeout for a server that has proved slow
+        self._adaptive_timeout = 0.0  # extends the timeout for a server that has proved slow
 
     def restart(self) -> None:
         """Records that something has arrived, or that a call begins to wait."""
@@ -48,7 +48,7 @@ class Silence:
         interval = tick_interval(circumstances.shortest_ttl)
         timeout = TICKS * interval
         if circumstances.is_connected:
-            timeout = max(timeout, self._patience)
+            timeout = max(timeout, self._adaptive_timeout)
         elif circumstances.saw_silence:  # much of the lease is used up, and the dial continues in the background
             timeout /= 2
         self._ticks += 1
@@ -61,15 +61,15 @@ class Silence:
 
     def checked(self, took: float) -> None:
         """Records how long a health check took."""
-        self._patience = min(PATIENCE_FACTOR * took, MAX_PATIENCE)
+        self._adaptive_timeout = min(RESPONSE_TIME_FACTOR * took, MAX_ADAPTIVE_TIMEOUT)
 
     def renewed(self, took: float) -> None:
         """Records how long a renewal took. That never raises the timeout, because it may have waited for the leader or a disk."""
-        self._patience = min(self._patience, PATIENCE_FACTOR * took)
+        self._adaptive_timeout = min(self._adaptive_timeout, RESPONSE_TIME_FACTOR * took)
 
     def redirected(self, shortest_ttl: float) -> None:
         """Gives a follower time, because after a failover it may be forwarding thousands of renewals."""
-        self._patience = min(shortest_ttl / 3, MAX_PATIENCE)
+        self._adaptive_timeout = min(shortest_ttl / 3, MAX_ADAPTIVE_TIMEOUT)
 
     def redial(self, unanswered: float, circumstances: Circumstances) -> bool:
         """Reports whether to replace a silent connection, whose health check has been unanswered for some time.
@@ -78,15 +78,15 @@ class Silence:
         But once a server has gone silent, a load balancer may have led the handshake to it too.
         """
         ttl, saw_silence, is_connected, is_lone = circumstances
-        timeout = max(TICKS * tick_interval(ttl), self._patience)
+        timeout = max(TICKS * tick_interval(ttl), self._adaptive_timeout)
         wait = timeout / 2
         if not saw_silence:
             wait = max(wait, ttl / 4 if ttl < math.inf else 0)
         elif is_connected:
             wait = 0
-        elif is_lone and timeout < MAX_PATIENCE:  # the first tries must fit into a short TTL
+        elif is_lone and timeout < MAX_ADAPTIVE_TIMEOUT:  # the first tries must fit into a short TTL
             wait /= 2
         if unanswered < wait:
             return False
-        self._patience = min(2 * timeout, MAX_PATIENCE)  # it may only be slow
+        self._adaptive_timeout = min(2 * timeout, MAX_ADAPTIVE_TIMEOUT)  # it may only be slow
         return True

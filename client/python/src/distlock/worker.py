@@ -36,7 +36,7 @@ FAILING_AFTER = 3  # failures in a row
 MIN_RECOVERY, MAX_RECOVERY = 30.0, 300.0  # a call that lasts twice as long as the previous failed one, within these limits, ends a series of failures
 MAX_TRIES = 16  # requests for free items that await a response
 
-REFUSALS = (DeniedError, InvalidError, UnauthenticatedError)  # they last until the program or the policy changes
+PERMANENT_ERRORS = (DeniedError, InvalidError, UnauthenticatedError)  # they last until the program or the policy changes
 
 Outcome = Callable[[Optional[BaseException]], None]  # reports the end of a call, from any thread
 
@@ -117,7 +117,7 @@ class Worker:
     async def _recover(self, error: DistlockError) -> None:
         """Pauses after an error that may pass, and raises any other."""
         self.core.own()
-        if isinstance(error, REFUSALS):
+        if isinstance(error, PERMANENT_ERRORS):
             raise error
         if isinstance(error, ExhaustedError):  # the client itself warns of an outage
             self.report("", error)
@@ -270,7 +270,7 @@ class Claim:
             if not self._stopped.done():
                 self._stopped.set_result(None)
             pause = RECHECK_PAUSE  # a rival was faster, or no server has responded
-            if isinstance(e, (*REFUSALS, ExhaustedError)):
+            if isinstance(e, (*PERMANENT_ERRORS, ExhaustedError)):
                 self._worker.report(self._item, e)
                 pause = self._worker.settings.refresh if isinstance(e, ExhaustedError) else LAST_RESTART_PAUSE
             await asyncio.sleep(jitter(pause))
@@ -342,7 +342,7 @@ class Claim:
             while True:
                 try:
                     return await set_entry(self._worker.core, state_of(lock), FAILING, failure)
-                except REFUSALS:
+                except PERMANENT_ERRORS:
                     return
                 except DistlockError:
                     await asyncio.sleep(jitter(self._worker.settings.refresh))

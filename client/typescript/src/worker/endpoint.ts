@@ -15,7 +15,7 @@ import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transi
 import type { Host } from "./host.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
-import { type Circumstances, MAX_PATIENCE, Patience } from "./silence.js";
+import { type Circumstances, MAX_ADAPTIVE_TIMEOUT, AdaptiveTimeout } from "./silence.js";
 import type { StreamEvents } from "./stream.js";
 import { Streamer } from "./streamer.js";
 
@@ -30,7 +30,7 @@ const FALLBACK_DELAY = 300;
 /** The HTTP connections and the stream to one server. A host name has an endpoint for each of its addresses. */
 export class Endpoint implements Candidate {
   readonly streamer: Streamer;
-  readonly patience: Patience;
+  readonly adaptiveTimeout: AdaptiveTimeout;
   lastChecked = -Infinity;
   readonly #index: number;
   readonly #credentials: Credentials;
@@ -63,15 +63,15 @@ export class Endpoint implements Candidate {
     this.#events = events;
     this.#agent = this.#newAgent(24);
     this.#renewalAgent = this.#newAgent(4);
-    this.patience = new Patience(circumstances);
-    this.#liveness = new Liveness(this.patience, {
+    this.adaptiveTimeout = new AdaptiveTimeout(circumstances);
+    this.#liveness = new Liveness(this.adaptiveTimeout, {
       isWaiting: () => this.#inFlight.size > 0 || this.streamer.isAwaited,
       isConnected: () => this.state === "ready",
       check: () => this.#sendProbe(),
       suspect: () => events.suspect(),
       giveUp: () => this.#giveUp(),
     });
-    this.streamer = new Streamer({ token: () => credentials.token(), dial: (token, clusterId) => this.#dialStream(token, clusterId) }, this.patience, {
+    this.streamer = new Streamer({ token: () => credentials.token(), dial: (token, clusterId) => this.#dialStream(token, clusterId) }, this.adaptiveTimeout, {
       ...events,
       ready: () => {
         this.#fault = undefined;
@@ -141,10 +141,10 @@ export class Endpoint implements Candidate {
     this.lastChecked = probe.sent;
     const answered = (response: http.IncomingMessage): void => {
       response.resume();
-      this.patience.checked(now() - probe.sent);
+      this.adaptiveTimeout.checked(now() - probe.sent);
       this.streamer.recordSuccess();
     };
-    void this.#open({ path: "", fields: {}, clusterId: "", lane: "renewal", timeout: MAX_PATIENCE }, `${this.host.url}/livez`)
+    void this.#open({ path: "", fields: {}, clusterId: "", lane: "renewal", timeout: MAX_ADAPTIVE_TIMEOUT }, `${this.host.url}/livez`)
       .then(answered, () => undefined)
       .finally(() => {
         if (this.#probe === probe) this.#probe = undefined;
@@ -161,18 +161,18 @@ export class Endpoint implements Candidate {
       this.#probe = undefined; // only its connection is silent
       return true;
     }
-    if (!this.patience.redial(now() - probe.sent, !probe.isRedial)) return false;
+    if (!this.adaptiveTimeout.redial(now() - probe.sent, !probe.isRedial)) return false;
     this.#sendProbe(true);
     return true;
   }
 
-  /** Fails the requests in flight. The patient ones and the health check continue, in case the server responds after all. */
+  /** Fails the requests in flight. The health check and those with outlastsSilence continue, in case the server responds after all. */
   #giveUp(): void {
     const failure = this.#noResponse(this.#liveness.lastHeard);
     const requests = [...this.#inFlight];
     this.#inFlight.clear();
     this.#reportSilence(failure);
-    for (const [fail, { patient }] of requests) if (!patient) fail(failure);
+    for (const [fail, { outlastsSilence }] of requests) if (!outlastsSilence) fail(failure);
   }
 
   #noResponse(since: number): Transient {

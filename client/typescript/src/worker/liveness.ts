@@ -1,7 +1,7 @@
 // Detects a server that has stopped, or whose packets get lost, although its connections stay open.
 
 import { now } from "../clock.js";
-import { type Patience, Silence } from "./silence.js";
+import { type AdaptiveTimeout, Silence } from "./silence.js";
 
 /** A stream, or the HTTP connections to one server. */
 export interface Monitored {
@@ -23,8 +23,8 @@ export class Liveness {
   #running = false;
   #heardThisTick = false;
 
-  constructor(patience: Patience, monitored: Monitored) {
-    this.#silence = new Silence(patience);
+  constructor(adaptiveTimeout: AdaptiveTimeout, monitored: Monitored) {
+    this.#silence = new Silence(adaptiveTimeout);
     this.#monitored = monitored;
   }
 
@@ -44,7 +44,7 @@ export class Liveness {
 
   #schedule(): void {
     this.#heardThisTick = false;
-    setTimeout(() => this.#tick(), Math.ceil(this.#silence.patience.circumstances.tickInterval));
+    setTimeout(() => this.#tick(), Math.ceil(this.#silence.adaptiveTimeout.circumstances.tickInterval));
   }
 
   #tick(): void {

@@ -180,7 +180,7 @@ export class Renewer {
       try {
         const reply = await this.#servers.attempt<Results>("leases/keep-alive", fields, ATTEMPT_TIMEOUT, { lane: "renewal", unary });
         this.#latency = now() - sent;
-        for (const { patience } of endpoints.endpoints) patience.renewed(this.#latency);
+        for (const { adaptiveTimeout } of endpoints.endpoints) adaptiveTimeout.renewed(this.#latency);
         for (const { key } of batch) this.#unanswered.delete(key);
         return reply;
       } catch (error) {

@@ -18,7 +18,7 @@ export interface Outgoing {
   timeout: number;
   signal?: Signal;
   /** The request outlasts its server's silence, because even a late response is useful. */
-  patient?: boolean;
+  outlastsSilence?: boolean;
   /** Called once an HTTP request has been written to its connection. */
   onSent?: () => void;
 }

@@ -160,7 +160,7 @@ export class Servers {
     const { lane = "call", signal, onSent } = options;
     let stream: Stream | undefined;
     try {
-      const request = { path, fields, clusterId, timeout, lane, signal, onSent, patient: lane === "renewal" || options.once };
+      const request = { path, fields, clusterId, timeout, lane, signal, onSent, outlastsSilence: lane === "renewal" || options.once };
       stream = options.unary ? undefined : this.#streamFor(path);
       const response = await (stream?.send<T>(request) ?? current.send<T>(request));
       this.#failures.delete(current);

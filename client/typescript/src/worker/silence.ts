@@ -5,9 +5,9 @@ const MIN_SILENCE = 250;
 const MAX_SILENCE = 1000;
 const TICKS_PER_TIMEOUT = 4;
 /** A slow server may be silent for this multiple of its response time. */
-const PATIENCE_FACTOR = 3;
+const RESPONSE_TIME_FACTOR = 3;
 /** The longest silence that any server is allowed, and how long a silent connection stays open. */
-export const MAX_PATIENCE = 10_000;
+export const MAX_ADAPTIVE_TIMEOUT = 10_000;
 
 /** The state that all endpoints of a client share. */
 export class Circumstances {
@@ -29,25 +29,25 @@ export class Circumstances {
 }
 
 /** Extends the silence timeout of one server that has proved slow. Its stream and its HTTP connections share it. */
-export class Patience {
-  #allowance = 0;
+export class AdaptiveTimeout {
+  #value = 0;
 
   constructor(readonly circumstances: Circumstances) {}
 
   /** Without `isConnected`, this is the timeout of a dial. */
   timeout(isConnected: boolean): number {
     const { sawSilence, timeout } = this.circumstances;
-    if (isConnected) return Math.max(timeout, this.#allowance);
+    if (isConnected) return Math.max(timeout, this.#value);
     return sawSilence ? timeout / 2 : timeout;
   }
 
   checked(took: number): void {
-    this.#allowance = Math.min(PATIENCE_FACTOR * took, MAX_PATIENCE);
+    this.#value = Math.min(RESPONSE_TIME_FACTOR * took, MAX_ADAPTIVE_TIMEOUT);
   }
 
   /** Never raises the timeout, because the renewal may have waited for the leader or a disk. */
   renewed(took: number): void {
-    this.#allowance = Math.min(PATIENCE_FACTOR * took, this.#allowance);
+    this.#value = Math.min(RESPONSE_TIME_FACTOR * took, this.#value);
   }
 
   /** Reports whether to replace a connection whose probe has been unanswered for some time, and if so doubles the timeout. */
@@ -55,11 +55,11 @@ export class Patience {
     const { sawSilence, shortestTtl, isLone } = this.circumstances;
     const timeout = this.timeout(true);
     let wait = timeout / 2;
-    if (sawSilence && isLone && timeout < MAX_PATIENCE) wait /= 2; // the first tries must fit into a short TTL
+    if (sawSilence && isLone && timeout < MAX_ADAPTIVE_TIMEOUT) wait /= 2; // the first tries must fit into a short TTL
     if (sawSilence && isConnected) wait = 0;
     if (!sawSilence && shortestTtl < Infinity) wait = Math.max(wait, shortestTtl / 4); // thousands of clients may be reconnecting
     if (unanswered < wait) return false;
-    this.#allowance = Math.min(2 * timeout, MAX_PATIENCE);
+    this.#value = Math.min(2 * timeout, MAX_ADAPTIVE_TIMEOUT);
     return true;
   }
 }
@@ -71,7 +71,7 @@ export type Step = "wait" | "probe" | "probe-all" | "switch";
 export class Silence {
   #quiet = 0;
 
-  constructor(readonly patience: Patience) {}
+  constructor(readonly adaptiveTimeout: AdaptiveTimeout) {}
 
   restart(): void {
     this.#quiet = 0;
@@ -79,8 +79,8 @@ export class Silence {
 
   /** Returns the step that is due after one more interval without a response. */
   tick(isConnected: boolean): Step {
-    const interval = this.patience.circumstances.tickInterval;
-    const timeout = this.patience.timeout(isConnected);
+    const interval = this.adaptiveTimeout.circumstances.tickInterval;
+    const timeout = this.adaptiveTimeout.timeout(isConnected);
     this.#quiet += interval;
     if (this.#quiet >= timeout) {
       this.restart();

@@ -5,7 +5,7 @@ import type { Cause } from "../info.js";
 import { type Failure, fromFailure, noResponse, parseObject, Transient } from "./failure.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
-import { MAX_PATIENCE, type Patience } from "./silence.js";
+import { MAX_ADAPTIVE_TIMEOUT, type AdaptiveTimeout } from "./silence.js";
 
 /** The size limits in UTF-16 code units, each of which takes up to three bytes. An oversized message would end the stream. */
 const MAX_OPERATION = 40_000;
@@ -63,7 +63,7 @@ export interface StreamEvents {
 
 interface Pending {
   operation: string;
-  patient: boolean;
+  outlastsSilence: boolean;
   settle(error?: Error, body?: unknown): void;
 }
 
@@ -72,7 +72,7 @@ export class Stream {
   state: "opening" | "ready" | "silent" | "retired" | "ended" = "opening";
   readonly liveness: Liveness;
   readonly #socket: Socket;
-  readonly #patience: Patience;
+  readonly #adaptiveTimeout: AdaptiveTimeout;
   readonly #events: StreamEvents;
   readonly #pending = new Map<number, Pending>();
   #lastId = 0;
@@ -86,13 +86,13 @@ export class Stream {
     socket: Socket,
     /** The cluster that the stream was opened for, or else the one that it has reported. */
     public clusterId: string,
-    patience: Patience,
+    adaptiveTimeout: AdaptiveTimeout,
     events: StreamEvents,
   ) {
     this.#socket = socket;
-    this.#patience = patience;
+    this.#adaptiveTimeout = adaptiveTimeout;
     this.#events = events;
-    this.liveness = new Liveness(patience, {
+    this.liveness = new Liveness(adaptiveTimeout, {
       isWaiting: () => this.#pending.size > 0 && !this.#expiry,
       isConnected: () => true,
       check: () => this.#sendCheck(),
@@ -111,7 +111,7 @@ export class Stream {
   }
 
   /** Queues an operation. It returns undefined if the request is too large. */
-  send<T>({ path, fields, timeout, signal, patient = false }: Outgoing): Promise<Incoming<T>> | undefined {
+  send<T>({ path, fields, timeout, signal, outlastsSilence = false }: Outgoing): Promise<Incoming<T>> | undefined {
     const json = JSON.stringify(fields);
     if (json.length > MAX_OPERATION) return undefined;
     return new Promise((resolve, reject) => {
@@ -129,7 +129,7 @@ export class Stream {
       const abort = (): void => this.#cancel(id, signal?.reason as Error);
       const timer = timeout <= MAX_TIMER ? setTimeout(() => this.#cancel(id, noResponse(sent)), timeout) : undefined;
       signal?.addEventListener("abort", abort);
-      this.#pending.set(id, { operation, patient, settle });
+      this.#pending.set(id, { operation, outlastsSilence, settle });
       this.liveness.start();
     });
   }
@@ -170,7 +170,7 @@ export class Stream {
   }
 
   #startExpiry(): void {
-    this.#expiry = setTimeout(() => this.#end(noResponse()), MAX_PATIENCE);
+    this.#expiry = setTimeout(() => this.#end(noResponse()), MAX_ADAPTIVE_TIMEOUT);
   }
 
   /** Fails the pending operations, but keeps the socket in case the server responds after all. */
@@ -181,7 +181,7 @@ export class Stream {
       this.state = "silent";
       this.#events.silent(failure);
     }
-    for (const [id, { patient }] of this.#pending) if (!patient) this.#cancel(id, failure);
+    for (const [id, { outlastsSilence }] of this.#pending) if (!outlastsSilence) this.#cancel(id, failure);
   }
 
   #receive(text: string): void {
@@ -196,7 +196,7 @@ export class Stream {
       const failedProbe = !works && id === this.#check?.id;
       if (failure && (!id || failedProbe)) return this.#end(toStreamFailure(failure));
       if (id === this.#check?.id) {
-        this.#patience.checked(now() - this.#check.sent);
+        this.#adaptiveTimeout.checked(now() - this.#check.sent);
         this.#check = undefined;
         works = true;
       }

@@ -11,7 +11,7 @@ import { now } from "../clock.js";
 import { DialLimit, MAX_DIAL_PAUSE, streamPause } from "./backoff.js";
 import type { Signal } from "./cancellation.js";
 import type { Transient } from "./failure.js";
-import type { Patience } from "./silence.js";
+import type { AdaptiveTimeout } from "./silence.js";
 import { type Socket, Stream, STREAM_REJECTED, type StreamEvents } from "./stream.js";
 
 /** A stream that ends sooner has failed, even if it passed its probe. */
@@ -30,7 +30,7 @@ export class Streamer {
   /** The cluster for which calls want a stream, or undefined if they have no use for one. */
   #wanted?: string;
   readonly #dialer: Dialer;
-  readonly #patience: Patience;
+  readonly #adaptiveTimeout: AdaptiveTimeout;
   readonly #events: StreamEvents;
   #stream?: Stream;
   #token?: string;
@@ -49,9 +49,9 @@ export class Streamer {
   readonly #redials = new DialLimit(MAX_DIAL_PAUSE);
 
   /** `events` are those of the current stream, except for pushes, which any stream delivers. */
-  constructor(dialer: Dialer, patience: Patience, events: StreamEvents) {
+  constructor(dialer: Dialer, adaptiveTimeout: AdaptiveTimeout, events: StreamEvents) {
     this.#dialer = dialer;
-    this.#patience = patience;
+    this.#adaptiveTimeout = adaptiveTimeout;
     this.#events = events;
   }
 
@@ -86,8 +86,8 @@ export class Streamer {
     if (clusterId === undefined || this.#stream || this.#needsSuccess || this.#pause) return;
     this.#token = this.#dialer.token();
     this.#readySince = Infinity;
-    this.#awaitedUntil = this.#failures === 0 ? now() + this.#patience.circumstances.timeout / 2 : -Infinity;
-    const stream: Stream = new Stream(this.#dialer.dial(this.#token, clusterId), clusterId, this.#patience, {
+    this.#awaitedUntil = this.#failures === 0 ? now() + this.#adaptiveTimeout.circumstances.timeout / 2 : -Infinity;
+    const stream: Stream = new Stream(this.#dialer.dial(this.#token, clusterId), clusterId, this.#adaptiveTimeout, {
       ...this.#events,
       ready: () => this.#ready(),
       ended: (failure) => stream === this.#stream && this.#ended(failure),

@@ -134,9 +134,9 @@ func (n *Network) CheckOwnName(cert *x509.Certificate) error {
 
 var errWrongName = errors.New("its certificate does not name it")
 
-// refusalLogInterval limits how often one certificate problem is logged. Members retry many
+// certificateLogInterval limits how often one certificate problem is logged. Members retry many
 // times a second.
-const refusalLogInterval = time.Minute
+const certificateLogInterval = time.Minute
 
 // hasExpired reports whether this node's own certificate is outside its period of validity.
 func (n *Network) hasExpired() bool {
@@ -181,10 +181,10 @@ func (n *Network) logCertificateError(conn net.Conn, address string, err error) 
 	address = cmp.Or(address, remoteHost(conn))
 	key, now := why+node+address, time.Now()
 	n.mu.Lock()
-	maps.DeleteFunc(n.refusals, func(_ string, at time.Time) bool { return now.Sub(at) >= refusalLogInterval })
-	due := n.refusals[key].IsZero() && len(n.refusals) < 100
+	maps.DeleteFunc(n.certificateLogs, func(_ string, at time.Time) bool { return now.Sub(at) >= certificateLogInterval })
+	due := n.certificateLogs[key].IsZero() && len(n.certificateLogs) < 100
 	if due {
-		n.refusals[key] = now
+		n.certificateLogs[key] = now
 	}
 	n.mu.Unlock()
 	if due {

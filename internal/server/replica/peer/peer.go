@@ -97,21 +97,21 @@ type Network struct {
 	server   *grpc.Server
 	accepted map[Kind]*bound.Handed // connections after their handshake
 
-	mu       sync.Mutex
-	closed   bool
-	clients  map[clientKey]client
-	open     map[*trackedConn]bool
-	suspects map[raft.ServerID]bool // see SuspectConnections
-	callers  map[string]bool        // see Callers
-	warned   map[string]bool        // see firstTime
-	refusals map[string]time.Time   // when each certificate problem was last logged
+	mu              sync.Mutex
+	closed          bool
+	clients         map[clientKey]client
+	open            map[*trackedConn]bool
+	suspects        map[raft.ServerID]bool // see SuspectConnections
+	callers         map[string]bool        // see Callers
+	warned          map[string]bool        // see firstTime
+	certificateLogs map[string]time.Time   // when each certificate problem was last logged
 }
 
 // New returns a Network that can dial. Listen opens its port.
 func New(cfg Config) *Network {
 	n := &Network{
 		cfg: cfg, hints: newHints(), clients: make(map[clientKey]client), open: make(map[*trackedConn]bool),
-		suspects: make(map[raft.ServerID]bool), callers: make(map[string]bool), warned: make(map[string]bool), refusals: make(map[string]time.Time),
+		suspects: make(map[raft.ServerID]bool), callers: make(map[string]bool), warned: make(map[string]bool), certificateLogs: make(map[string]time.Time),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n

@@ -41,7 +41,7 @@ func (s streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net
 	if err != nil {
 		return nil, err
 	}
-	return s.network.track(&patientConn{conn, s.network, to, timeout}, to.ID)
+	return s.network.track(&slowDiskConn{conn, s.network, to, timeout}, to.ID)
 }
 
 // MaxDiskWait limits how long a call waits for another member's disk.
@@ -51,9 +51,9 @@ const MaxDiskWait = time.Minute
 // and of storing a term, truncating the log and starting a new segment.
 const syncsPerCall = 32
 
-// patientConn is an outgoing raft connection whose read deadline grows with the member's sync time.
+// slowDiskConn is an outgoing raft connection whose read deadline grows with the member's sync time.
 // Raft's transport has one fixed timeout, and would discard every response from a slower disk.
-type patientConn struct {
+type slowDiskConn struct {
 	net.Conn
 	network *Network
 	to      Endpoint
@@ -61,7 +61,7 @@ type patientConn struct {
 }
 
 // Read implements net.Conn.
-func (c *patientConn) Read(p []byte) (int, error) {
+func (c *slowDiskConn) Read(p []byte) (int, error) {
 	const extension = time.Second
 	for waited := c.timeout; ; waited += extension {
 		n, err := c.Conn.Read(p)

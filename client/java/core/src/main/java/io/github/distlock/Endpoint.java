@@ -107,8 +107,8 @@ final class Endpoint {
             handshake.thenAccept(WebSocket::abort);
             throw new AttemptFailure(AttemptFailure.Kind.UNSENT, "no response");
         } catch (ExecutionException e) {
-            if (e.getCause() instanceof WebSocketHandshakeException refusal) {
-                throw Failures.fromUpgrade(refusal.getResponse().statusCode());
+            if (e.getCause() instanceof WebSocketHandshakeException rejection) {
+                throw Failures.fromUpgrade(rejection.getResponse().statusCode());
             }
             throw Failures.fromNetwork(e.getCause() instanceof IOException cause ? cause : new IOException(e), hasResponded);
         }

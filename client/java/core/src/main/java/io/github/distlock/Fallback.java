@@ -14,7 +14,7 @@ final class Fallback {
 
     private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(50);
     private static final long MAX_RATIONED_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
-    private static final long MIN_REFUSED_PAUSE = TimeUnit.SECONDS.toNanos(1);
+    private static final long MIN_UNSUPPORTED_PAUSE = TimeUnit.SECONDS.toNanos(1);
     private static final long MAX_PAUSE = TimeUnit.SECONDS.toNanos(30);
 
     private enum State {
@@ -25,7 +25,7 @@ final class Fallback {
         /** All calls are requests, because streams fail although the endpoint responds. */
         UNRATIONED,
         /** All calls are requests, because the server or a proxy does not offer streams. */
-        REFUSED
+        UNSUPPORTED
     }
 
     private State state = State.OFF;
@@ -58,16 +58,16 @@ final class Fallback {
         }
     }
 
-    /** Records a stream that did not work. {@code isRefusal} means that the server or a proxy does not offer streams. */
-    void streamFailed(long now, boolean isRefusal) {
+    /** Records a stream that did not work. {@code isUnsupported} means that the server or a proxy does not offer streams. */
+    void streamFailed(long now, boolean isUnsupported) {
         activate(now);
-        if (isRefusal) {
-            state = State.REFUSED;
-        } else if (state == State.REFUSED) {
+        if (isUnsupported) {
+            state = State.UNSUPPORTED;
+        } else if (state == State.UNSUPPORTED) {
             state = State.UNRATIONED;
         }
         failedAt = now;
-        long least = isRefusal ? MIN_REFUSED_PAUSE : MIN_PAUSE;
+        long least = isUnsupported ? MIN_UNSUPPORTED_PAUSE : MIN_PAUSE;
         pause = Math.min(Math.max(2 * pause, least), rationsWaits() ? MAX_RATIONED_PAUSE : MAX_PAUSE);
         nextDial = now + Threads.jitter(pause);
     }
@@ -81,7 +81,7 @@ final class Fallback {
 
     /** Records that the endpoint fails or ignores requests too, so that its stream may work as soon as they do. */
     void requestFailed(long now) {
-        if (state != State.REFUSED) {
+        if (state != State.UNSUPPORTED) {
             rationAgain(now);
         }
     }

@@ -138,7 +138,7 @@ final class Health {
             checkedAt = began;
             probeBegan();
             Threads.execute(request);
-            Threads.schedule(Silence.MAX_PATIENCE, () -> cancelCheck(request));
+            Threads.schedule(Silence.MAX_ADAPTIVE_TIMEOUT, () -> cancelCheck(request));
         }
     }
 

@@ -281,7 +281,7 @@ final class Route {
         }
         forgetStream();
         silentStream = silent;
-        Threads.schedule(Silence.MAX_PATIENCE, () -> {
+        Threads.schedule(Silence.MAX_ADAPTIVE_TIMEOUT, () -> {
             synchronized (servers) {
                 if (silent.equals(silentStream)) {
                     retireSilentStream();
@@ -320,7 +320,7 @@ final class Route {
         probe = sent;
         health.probeBegan();
         target.send(sent);
-        long timeout = isStreaming() ? Silence.MAX_PATIENCE : Servers.ATTEMPT_TIMEOUT;
+        long timeout = isStreaming() ? Silence.MAX_ADAPTIVE_TIMEOUT : Servers.ATTEMPT_TIMEOUT;
         Scheduler.Task timer = Threads.schedule(timeout, () -> probeTimedOut(target));
         sent.response.whenComplete((body, failure) -> {
             timer.cancel();

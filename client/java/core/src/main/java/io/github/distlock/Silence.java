@@ -7,13 +7,13 @@ import java.util.concurrent.TimeUnit;
  * not silence. client/conformance/rules/silence.txt specifies it.
  */
 final class Silence {
-    static final long MAX_PATIENCE = TimeUnit.SECONDS.toNanos(10);
+    static final long MAX_ADAPTIVE_TIMEOUT = TimeUnit.SECONDS.toNanos(10);
 
     private static final long MIN_TIMEOUT = TimeUnit.MILLISECONDS.toNanos(250);
     private static final long MAX_TIMEOUT = TimeUnit.SECONDS.toNanos(1);
     private static final int TICKS_PER_TIMEOUT = 4;
     /** A slow server may be silent for this many times its last response time. */
-    private static final int PATIENCE_FACTOR = 3;
+    private static final int RESPONSE_TIME_FACTOR = 3;
 
     enum Step {
         WAIT,
@@ -34,7 +34,7 @@ final class Silence {
     /** How long nothing has arrived while a call has waited. */
     private long quiet;
     /** Extends the timeout for a server that has proved slow. */
-    private long patience;
+    private long adaptiveTimeout;
 
     static long tickInterval(long shortestTtl) {
         return Math.min(Math.max(shortestTtl / 8, MIN_TIMEOUT), MAX_TIMEOUT) / TICKS_PER_TIMEOUT;
@@ -49,7 +49,7 @@ final class Silence {
         long interval = tickInterval(circumstances.shortestTtl);
         long timeout = TICKS_PER_TIMEOUT * interval;
         if (circumstances.isConnected) {
-            timeout = Math.max(timeout, patience);
+            timeout = Math.max(timeout, adaptiveTimeout);
         } else if (circumstances.sawSilence) { // much of the lease is used up, and the dial continues in the background
             timeout /= 2;
         }
@@ -65,12 +65,12 @@ final class Silence {
     }
 
     void checked(long took) {
-        patience = Math.min(PATIENCE_FACTOR * took, MAX_PATIENCE);
+        adaptiveTimeout = Math.min(RESPONSE_TIME_FACTOR * took, MAX_ADAPTIVE_TIMEOUT);
     }
 
     /** Never raises the timeout, because the renewal may have waited for the leader or a disk. */
     void renewed(long took) {
-        patience = Math.min(patience, PATIENCE_FACTOR * took);
+        adaptiveTimeout = Math.min(adaptiveTimeout, RESPONSE_TIME_FACTOR * took);
     }
 
     /**
@@ -79,19 +79,19 @@ final class Silence {
      */
     boolean redial(long unanswered, Circumstances circumstances) {
         long ttl = circumstances.shortestTtl;
-        long timeout = Math.max(TICKS_PER_TIMEOUT * tickInterval(ttl), patience);
+        long timeout = Math.max(TICKS_PER_TIMEOUT * tickInterval(ttl), adaptiveTimeout);
         long wait = timeout / 2;
         if (!circumstances.sawSilence) {
             wait = Math.max(wait, ttl == LeaseClock.NEVER ? 0 : ttl / 4);
         } else if (circumstances.isConnected) {
             wait = 0;
-        } else if (circumstances.isLone && timeout < MAX_PATIENCE) { // the first tries must fit into a short TTL
+        } else if (circumstances.isLone && timeout < MAX_ADAPTIVE_TIMEOUT) { // the first tries must fit into a short TTL
             wait /= 2;
         }
         if (unanswered < wait) {
             return false;
         }
-        patience = Math.min(2 * timeout, MAX_PATIENCE); // it may only be slow
+        adaptiveTimeout = Math.min(2 * timeout, MAX_ADAPTIVE_TIMEOUT); // it may only be slow
         return true;
     }
 }
