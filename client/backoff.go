@@ -29,18 +29,18 @@ func renewalPause(ttl, left time.Duration) time.Duration {
 	return max(min((left-ttl/3)/4, maxRenewalPause), retryAfter(ttl))
 }
 
-// backoff spaces out dials that many calls may ask for. Its zero value allows one at once.
-type backoff struct{ first, next time.Time }
+// dialLimit spaces out dials that many calls may ask for. Its zero value allows one at once.
+type dialLimit struct{ first, next time.Time }
 
 // allow reports whether a dial is due, and if so records it. Its pauses are half as long as
 // those of a call, so that a single call rarely waits for both.
-func (b *backoff) allow(now time.Time, limit time.Duration, jitter func(time.Duration) time.Duration) bool {
-	if now.Before(b.next) {
+func (l *dialLimit) allow(now time.Time, limit time.Duration, jitter func(time.Duration) time.Duration) bool {
+	if now.Before(l.next) {
 		return false
 	}
-	if now.After(b.next.Add(outageGap)) {
-		b.first = now
+	if now.After(l.next.Add(outageGap)) {
+		l.first = now
 	}
-	b.next = now.Add(jitter(min(max(now.Sub(b.first)/3, minDialPause), limit)))
+	l.next = now.Add(jitter(min(max(now.Sub(l.first)/3, minDialPause), limit)))
 	return true
 }

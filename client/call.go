@@ -85,7 +85,7 @@ func (cs *connections) tryRound(ctx context.Context, op *pb.Operation, opts atte
 		}
 		answer, err := conn.send(ctx, copyOperation(op), opts)
 		if err == nil {
-			cs.noteSuccess()
+			cs.recordSuccess()
 			return answer, nil
 		}
 		if errors.Is(err, ErrClosed) {

@@ -58,7 +58,8 @@ func (c *choice[E]) chooseNext() {
 // rank is lowest for the next endpoint. Every endpoint gets a turn, those in a better state first. After that, the connected ones alternate.
 func (c *choice[E]) rank(e E) []int {
 	s, turn := e.state(), slices.Index(c.failed, e)
-	if s >= down || (s != ready && turn >= 0) { // a call would probably wait for it in vain
+	isLastResort := s >= down || (s != ready && turn >= 0) // a call would probably wait for it in vain
+	if isLastResort {
 		return []int{1, turn, int(s)}
 	}
 	return []int{0, turn, int(s)}

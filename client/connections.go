@@ -50,7 +50,7 @@ type connections struct {
 	mu sync.Mutex // guards what follows
 	choice[*endpoint]
 	sawSilence bool // a connected server has gone silent since the last success
-	rebalances backoff
+	rebalances dialLimit
 }
 
 // serverEvents receives the notifications that servers push.

@@ -30,7 +30,7 @@ type detour struct {
 	decided     context.Context // done once operations no longer wait for the first search
 	end, decide context.CancelFunc
 	searching   atomic.Bool
-	searches    backoff // guarded by connections.mu
+	searches    dialLimit // guarded by connections.mu
 }
 
 // handleRedirect returns the error for an attempt on the stream. If a follower has rejected it, the next attempt is rerouted.

@@ -16,7 +16,7 @@ type endpoint struct {
 
 	conn    *connection // nil until first use
 	silence silence
-	dials   backoff
+	dials   dialLimit
 }
 
 func (e *endpoint) state() state {

@@ -53,15 +53,15 @@ func (cs *connections) handleFailure(failed *connection, err *Error) (isNew bool
 	return false
 }
 
-// noteSuccess ends a round of failures.
-func (cs *connections) noteSuccess() {
+// recordSuccess ends a round of failures.
+func (cs *connections) recordSuccess() {
 	if !cs.isFailing.Load() {
 		return
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.endRound()
-	cs.sawSilence, cs.rebalances, cs.current.dials = false, backoff{}, backoff{}
+	cs.sawSilence, cs.rebalances, cs.current.dials = false, dialLimit{}, dialLimit{}
 }
 
 // afterRenewal improves the client's connections by one step, unless the servers are busy. It does not block.

@@ -121,7 +121,7 @@ func (cs *connections) probe(conn *connection) {
 		case err == nil || (took < maxAdaptiveTimeout && conn.isConnected()): // a proxy may reject health checks
 			conn.received.Add(1)
 			e.silence.checked(took)
-			e.dials = backoff{}
+			e.dials = dialLimit{}
 		case conn.GetState() != connectivity.TransientFailure && conn.received.Load() == received:
 			cs.discard(e)
 		}

@@ -41,7 +41,7 @@ func (cs *connections) retry(ctx context.Context, timeout time.Duration, attempt
 		err = attempt(ctx, r.conn)
 		switch {
 		case err == nil:
-			cs.noteSuccess()
+			cs.recordSuccess()
 			if cs.warned.Load() {
 				cs.warned.Store(false)
 			}

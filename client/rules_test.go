@@ -22,7 +22,7 @@ type ruleCase struct {
 	silence           silence
 	circumstances     circumstances
 	choice            choice[*fakeEndpoint]
-	dials, rebalances backoff
+	dials, rebalances dialLimit
 }
 
 func TestRules(t *testing.T) {

@@ -79,7 +79,7 @@ class Case:
             words = ["retry" if choice.current in choice.failed else "use", choice.current.number]
             return " ".join(map(str, [*words, "dial", *to_dial] if to_dial else words))
 
-        return {"failed": fail, "succeeded": choice.end_round, "renewed": lambda: dial_or_wait(choice.renewed(seconds))}[event]()
+        return {"failed": fail, "succeeded": choice.end_round, "renewed": lambda: dial_or_wait(choice.renewed(seconds) and choice.needs_standby)}[event]()
 
 
 def run_table(text: str) -> None:

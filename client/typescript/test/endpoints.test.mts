@@ -19,7 +19,7 @@ class FakeEndpoint implements Candidate {
 
   constructor(readonly host: Host) {}
 
-  check(): void {
+  dialAhead(): void {
     this.lastChecked = now();
     this.checks++;
   }
@@ -37,7 +37,7 @@ function inStates(...states: State[]): Endpoints<FakeEndpoint> {
 
 /** Fails the current endpoint, and returns the index of the next. */
 function failOver(endpoints: Endpoints<FakeEndpoint>): number {
-  endpoints.recordFailure(endpoints.current, new Transient("no leader", { reason: "NOT_LEADER" }));
+  endpoints.handleFailure(endpoints.current, new Transient("no leader", { reason: "NOT_LEADER" }));
   return endpoints.endpoints.indexOf(endpoints.current);
 }
 
@@ -47,15 +47,15 @@ test("each endpoint gets a turn, then the connected ones alternate while the oth
   const endpoints = inStates("ready", "idle", "ready", "silent");
   assert.deepEqual([failOver(endpoints), failOver(endpoints), checks(endpoints)], [2, 1, [0, 0, 0, 0]]);
   assert.deepEqual([failOver(endpoints), failOver(endpoints), checks(endpoints)], [0, 2, [0, 2, 0, 2]]);
-  assert.equal(endpoints.isUntried, false);
+  assert.equal(endpoints.hasFailed(endpoints.current), true);
   endpoints.recordSuccess();
-  assert.equal(endpoints.isUntried, true);
+  assert.equal(endpoints.hasFailed(endpoints.current), false);
 });
 
 test("only the first of several calls that fail together changes the endpoint", () => {
   const endpoints = inStates("down", "ready", "ready");
   failOver(endpoints);
-  endpoints.recordFailure(endpoints.endpoints[0], new Transient("lost"));
+  endpoints.handleFailure(endpoints.endpoints[0], new Transient("lost"));
   assert.equal(endpoints.current, endpoints.endpoints[1]);
 });
 
@@ -79,12 +79,12 @@ test("a lone endpoint without a leader is dialed again, up to five seconds apart
 
 test("each quick renewal connects to one more member of three", () => {
   const [two, three] = [inStates("ready", "idle"), inStates("ready", "idle", "idle")];
-  two.connectAhead(1);
-  three.connectAhead(1);
-  three.connectAhead(100);
+  two.afterRenewal(1);
+  three.afterRenewal(1);
+  three.afterRenewal(100);
   assert.deepEqual([checks(two), checks(three).sort()], [[0, 0], [0, 0, 1]]);
-  three.connectAhead(1);
-  three.connectAhead(1);
+  three.afterRenewal(1);
+  three.afterRenewal(1);
   assert.deepEqual(checks(three), [0, 1, 1]);
 });
 

@@ -24,7 +24,7 @@ export function fakeServer(t: TestContext, onRequest?: (request: FakeRequest) =>
   const requests: FakeRequest[] = [];
   let lastHeard = -Infinity;
   Object.defineProperty(servers.current, "lastHeard", { get: () => lastHeard });
-  t.mock.method(servers.current, "check", ignore);
+  t.mock.method(servers.current, "dialAhead", ignore);
   t.mock.method(servers.current, "send", async () => {
     const body = await new Promise<object>((resolve, reject) => {
       const request = { sent: clock.now(), resolve, reject };

@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { DialLimit, MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, renewalPause, repeatAfter, roundPause } from "../src/worker/backoff.js";
 import { Choice, type State, STATES } from "../src/worker/choice.js";
-import { Circumstances, AdaptiveTimeout, Silence } from "../src/worker/silence.js";
+import { AdaptiveTimeout, Circumstances, Silence } from "../src/worker/silence.js";
 
 const directory = new URL("../../../../conformance/rules/", import.meta.url);
 
@@ -57,7 +57,7 @@ function choiceEvents(): Events {
     },
     failed: () => {
       const toDial = choice.failOver().map(({ number }) => number);
-      const action = `${choice.isUntried ? "use" : "retry"} ${choice.current.number}`;
+      const action = `${choice.hasFailed(choice.current) ? "retry" : "use"} ${choice.current.number}`;
       return toDial.length > 0 ? `${action} dial ${toDial.join(" ")}` : action;
     },
     succeeded: () => choice.endRound(),

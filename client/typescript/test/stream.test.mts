@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { test, type TestContext } from "node:test";
 import type { Outgoing } from "../src/worker/request.js";
-import { Circumstances, AdaptiveTimeout } from "../src/worker/silence.js";
+import { AdaptiveTimeout, Circumstances } from "../src/worker/silence.js";
 import { Streamer } from "../src/worker/streamer.js";
 import { nextTurn, stall, virtualTime } from "./virtual.mjs";
 
@@ -50,7 +50,13 @@ class Fixture {
   constructor(t: TestContext) {
     this.advance = virtualTime(t);
     const record = (name: string) => (): void => void this.events.push(name);
-    const events = { ready: record("ready"), suspect: record("suspect"), silent: record("silent"), ended: record("ended"), pushed: record("pushed") };
+    const events = {
+      ready: record("ready"),
+      probeStandbys: record("probeStandbys"),
+      silent: record("silent"),
+      ended: record("ended"),
+      pushed: record("pushed"),
+    };
     const dial = (): FakeSocket => this.sockets[this.sockets.push(new FakeSocket()) - 1];
     this.streamer = new Streamer({ token: () => this.token, dial }, new AdaptiveTimeout(new Circumstances()), events);
     this.streamer.get("");
@@ -197,7 +203,7 @@ test("silence fails a wait, but a renewal and the stream count if the server res
   assert.deepEqual(socket.operations.at(-1), { id: 4, keepAlive: {} });
   await advance(500);
   await wait;
-  assert.deepEqual([events, streamer.get("")], [["ready", "suspect", "silent"], undefined]);
+  assert.deepEqual([events, streamer.get("")], [["ready", "probeStandbys", "silent"], undefined]);
   await advance(1000);
   socket.answer({ id: 3, keepAlive: {} }, { id: 4, keepAlive: {} });
   await renewal;

@@ -9,7 +9,7 @@ from typing import Callable, Optional
 
 from .clock import now
 
-MIN_PAUSE, MAX_PAUSE = 0.02, 1.0  # seconds between rounds of attempts
+MIN_ROUND_PAUSE, MAX_ROUND_PAUSE = 0.02, 1.0  # seconds between rounds of attempts
 MIN_DIAL_PAUSE, MAX_DIAL_PAUSE = 0.05, 0.5  # seconds between dials of an endpoint that refuses connections
 MAX_REBALANCE_PAUSE = 5.0  # seconds between attempts to get another member from a load balancer
 OUTAGE_GAP = 2.0  # seconds; if no call needs a dial for this long, the next one begins a new outage
@@ -26,7 +26,7 @@ def jitter(pause: float) -> float:
 
 def round_pause(failing: float) -> float:
     """Returns how long a call pauses, before jitter, once it has been failing for some time."""
-    return min(max(failing * 2 / 3, MIN_PAUSE), MAX_PAUSE)
+    return min(max(failing * 2 / 3, MIN_ROUND_PAUSE), MAX_ROUND_PAUSE)
 
 
 class Backoff:

@@ -43,8 +43,8 @@ class Choice(Generic[E]):
     def _rank(self, endpoint: E) -> Tuple[bool, int, State]:
         """Is lowest for the next endpoint. Each gets a turn, those in a better state first. After that, the connected ones alternate."""
         state, turn = endpoint.state, self.failed.index(endpoint) if endpoint in self.failed else -1
-        is_hopeless = state >= State.DOWN or (state is not State.READY and turn >= 0)
-        return is_hopeless, turn, state
+        is_last_resort = state >= State.DOWN or (state is not State.READY and turn >= 0)
+        return is_last_resort, turn, state
 
     def choose_next(self) -> None:
         """Sets the current endpoint. Ties go in order, starting at the current one."""
@@ -68,7 +68,11 @@ class Choice(Generic[E]):
         self.failed = []
 
     def renewed(self, took: float) -> bool:
-        """Reports whether to connect to one more member after a renewal. Fewer than three endpoints cannot fail over."""
+        """Reports whether a renewal was quick. Only then may the client open another connection."""
         self._fastest_renewal = min(self._fastest_renewal, took)
-        is_quick = took <= 2 * self._fastest_renewal + BUSY_MARGIN
-        return is_quick and len(self.all) > MAX_STANDBYS and len(self.standbys) < MAX_STANDBYS
+        return took <= 2 * self._fastest_renewal + BUSY_MARGIN
+
+    @property
+    def needs_standby(self) -> bool:
+        """Is false for fewer than three endpoints, which are not a cluster that can fail over."""
+        return len(self.all) > MAX_STANDBYS and len(self.standbys) < MAX_STANDBYS

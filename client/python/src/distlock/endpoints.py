@@ -199,7 +199,7 @@ class Endpoints(Choice[Endpoint]):
         if has_no_leader and self._is_lone and self.current in self.failed and self._rebalances.allow(now()):
             failed.discard()
 
-    def note_success(self) -> None:
+    def record_success(self) -> None:
         """Ends a round of failures."""
         if self.failed:
             self.end_round()
@@ -209,7 +209,8 @@ class Endpoints(Choice[Endpoint]):
         """Connects to one more member, unless the servers are busy. Otherwise all holders would need a handshake right after a failover."""
         for endpoint in self.all:
             endpoint.silence.renewed(took)
-        if not self.renewed(took):
+        is_quick = self.renewed(took)
+        if not is_quick or not self.needs_standby:
             return
         due = [e for e in self.all if e.state in (State.IDLE, State.DOWN) and now() - e.dialed_at >= STANDBY_PAUSE]
         if due:

@@ -244,7 +244,7 @@ class Servers:
             return
         cluster = call.cluster
         self._record_response()
-        self.endpoints.note_success()
+        self.endpoints.record_success()
         if call.rpc and not cluster.id and call.kind is not pb.StatusRequest:
             self.observe_cluster(cluster, call.rpc.response.get(CLUSTER_KEY, ""))
         call.finish(response)
@@ -374,7 +374,7 @@ class Servers:
     def _on_message(self, stream: Stream, message: Any) -> None:
         self._record_response()
         if self.endpoints.failed and not all(answer.HasField("failure") for answer in message.answers):
-            self.endpoints.note_success()
+            self.endpoints.record_success()
         if stream.cluster is self.cluster and self.listener:
             for loss in message.losses:
                 self.listener.apply_loss(loss)

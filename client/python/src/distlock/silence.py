@@ -5,7 +5,7 @@ import math
 from typing import NamedTuple
 
 MIN_SILENCE, MAX_SILENCE = 0.25, 1.0  # seconds
-TICKS = 4  # in one silence timeout
+TICKS_PER_TIMEOUT = 4
 RESPONSE_TIME_FACTOR, MAX_ADAPTIVE_TIMEOUT = 3, 10.0  # a slow server may be silent for this multiple of its response time, up to so many seconds
 
 
@@ -29,7 +29,7 @@ class Step(enum.Enum):
 
 def tick_interval(shortest_ttl: float) -> float:
     """Returns a quarter of the silence timeout."""
-    return min(max(shortest_ttl / 8, MIN_SILENCE), MAX_SILENCE) / TICKS
+    return min(max(shortest_ttl / 8, MIN_SILENCE), MAX_SILENCE) / TICKS_PER_TIMEOUT
 
 
 class Silence:
@@ -46,7 +46,7 @@ class Silence:
     def tick(self, circumstances: Circumstances) -> Step:
         """Returns the step that is due after one more interval without a response."""
         interval = tick_interval(circumstances.shortest_ttl)
-        timeout = TICKS * interval
+        timeout = TICKS_PER_TIMEOUT * interval
         if circumstances.is_connected:
             timeout = max(timeout, self._adaptive_timeout)
         elif circumstances.saw_silence:  # much of the lease is used up, and the dial continues in the background
@@ -78,7 +78,7 @@ class Silence:
         But once a server has gone silent, a load balancer may have led the handshake to it too.
         """
         ttl, saw_silence, is_connected, is_lone = circumstances
-        timeout = max(TICKS * tick_interval(ttl), self._adaptive_timeout)
+        timeout = max(TICKS_PER_TIMEOUT * tick_interval(ttl), self._adaptive_timeout)
         wait = timeout / 2
         if not saw_silence:
             wait = max(wait, ttl / 4 if ttl < math.inf else 0)

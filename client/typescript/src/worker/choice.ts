@@ -20,9 +20,9 @@ export class Choice<E extends { readonly state: State }> {
     this.current = endpoints[0] as E;
   }
 
-  /** Whether the current endpoint has not failed since the last success. */
-  get isUntried(): boolean {
-    return !this.#failed.includes(this.current);
+  /** Whether an endpoint has failed since the last success. */
+  hasFailed(endpoint: E): boolean {
+    return this.#failed.includes(endpoint);
   }
 
   /** The ready endpoints besides the current one. */
@@ -41,7 +41,7 @@ export class Choice<E extends { readonly state: State }> {
     this.#failed = [...this.#failed.filter((endpoint) => endpoint !== current), current];
     const i = endpoints.indexOf(current);
     this.current = [...endpoints.slice(i), ...endpoints.slice(0, i)].sort((a, b) => this.#compare(a, b))[0] as E;
-    if (this.isUntried || this.current.state !== "ready") return [];
+    if (!this.hasFailed(this.current) || this.current.state !== "ready") return [];
     return endpoints.filter((endpoint) => endpoint.state !== "ready");
   }
 
@@ -57,12 +57,12 @@ export class Choice<E extends { readonly state: State }> {
 
   /** Each endpoint gets a turn, those in a better state first. After that, the ready ones alternate. */
   #compare(a: E, b: E): number {
-    const byHope = Number(this.#isHopeless(a)) - Number(this.#isHopeless(b));
+    const byLastResort = Number(this.#isLastResort(a)) - Number(this.#isLastResort(b));
     const byTurn = this.#failed.indexOf(a) - this.#failed.indexOf(b);
-    return byHope || byTurn || STATES.indexOf(a.state) - STATES.indexOf(b.state);
+    return byLastResort || byTurn || STATES.indexOf(a.state) - STATES.indexOf(b.state);
   }
 
-  #isHopeless(endpoint: E): boolean {
-    return endpoint.state === "idle" ? this.#failed.includes(endpoint) : endpoint.state !== "ready";
+  #isLastResort(endpoint: E): boolean {
+    return endpoint.state === "idle" ? this.hasFailed(endpoint) : endpoint.state !== "ready";
   }
 }

@@ -15,7 +15,7 @@ import { fromNetwork, fromResponse, noResponse, NoRoomError, parseObject, Transi
 import type { Host } from "./host.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
-import { type Circumstances, MAX_ADAPTIVE_TIMEOUT, AdaptiveTimeout } from "./silence.js";
+import { AdaptiveTimeout, type Circumstances, MAX_ADAPTIVE_TIMEOUT } from "./silence.js";
 import type { StreamEvents } from "./stream.js";
 import { Streamer } from "./streamer.js";
 
@@ -67,9 +67,9 @@ export class Endpoint implements Candidate {
     this.#liveness = new Liveness(this.adaptiveTimeout, {
       isWaiting: () => this.#inFlight.size > 0 || this.streamer.isAwaited,
       isConnected: () => this.state === "ready",
-      check: () => this.#sendProbe(),
-      suspect: () => events.suspect(),
-      giveUp: () => this.#giveUp(),
+      probe: () => this.#sendProbe(),
+      probeStandbys: () => events.probeStandbys(),
+      leaveSilent: () => this.#leaveSilent(),
     });
     this.streamer = new Streamer({ token: () => credentials.token(), dial: (token, clusterId) => this.#dialStream(token, clusterId) }, this.adaptiveTimeout, {
       ...events,
@@ -129,7 +129,7 @@ export class Endpoint implements Candidate {
     }
   }
 
-  check(): void {
+  dialAhead(): void {
     if (this.#mayDial()) this.#sendProbe();
   }
 
@@ -167,7 +167,7 @@ export class Endpoint implements Candidate {
   }
 
   /** Fails the requests in flight. The health check and those with outlastsSilence continue, in case the server responds after all. */
-  #giveUp(): void {
+  #leaveSilent(): void {
     const failure = this.#noResponse(this.#liveness.lastHeard);
     const requests = [...this.#inFlight];
     this.#inFlight.clear();

@@ -18,7 +18,7 @@ export interface Candidate {
   readonly state: State;
   readonly lastChecked: number;
   /** Sends a health check, if the endpoint has a connection or a dial is due. */
-  check(): void;
+  dialAhead(): void;
   closeIdle(since: number): void;
 }
 
@@ -50,14 +50,14 @@ export class Endpoints<E extends Candidate> extends Choice<E> {
   }
 
   /** Chooses the endpoint for the next attempt, unless another call has already handled the failure. */
-  recordFailure(failed: E, failure: Transient): void {
+  handleFailure(failed: E, failure: Transient): void {
     if (failed !== this.current) return;
     this.failingSince = Math.min(this.failingSince, now());
     this.#circumstances.sawSilence ||= failure.silent;
     this.update();
-    for (const endpoint of this.failOver()) endpoint.check();
+    for (const endpoint of this.failOver()) endpoint.dialAhead();
     // A lone host may be a load balancer, which picks a member for each connection.
-    const hasNoLeader = failure.reason === "NOT_LEADER" && !this.isUntried;
+    const hasNoLeader = failure.reason === "NOT_LEADER" && this.hasFailed(this.current);
     if (hasNoLeader && this.#circumstances.isLone && this.#rebalances.allow(now())) failed.closeIdle(Infinity);
   }
 
@@ -71,16 +71,16 @@ export class Endpoints<E extends Candidate> extends Choice<E> {
   }
 
   /** Checks the other open connections, because whatever has silenced the current one may have silenced them too. */
-  checkStandbys(): void {
-    for (const endpoint of this.standbys) endpoint.check();
+  probeStandbys(): void {
+    for (const endpoint of this.standbys) endpoint.dialAhead();
   }
 
   /** Connects to one more member after a quick renewal. Otherwise all holders would need a handshake right after a failover. */
-  connectAhead(renewalTook: number): void {
+  afterRenewal(renewalTook: number): void {
     if (!this.renewed(renewalTook)) return;
     const all = this.update();
     const candidates = this.needsStandby ? all : this.standbys.slice(0, MAX_STANDBYS);
     const due = candidates.filter((endpoint) => endpoint !== this.current && now() - endpoint.lastChecked >= STANDBY_PAUSE);
-    due[Math.floor(Math.random() * due.length)]?.check();
+    due[Math.floor(Math.random() * due.length)]?.dialAhead();
   }
 }

@@ -8,11 +8,11 @@ export interface Monitored {
   isWaiting(): boolean;
   isConnected(): boolean;
   /** Sends a health check, unless one is pending. */
-  check(): void;
+  probe(): void;
   /** Called one tick before the timeout. */
-  suspect(): void;
+  probeStandbys(): void;
   /** Called at the timeout. */
-  giveUp(): void;
+  leaveSilent(): void;
 }
 
 /** Takes the steps of a Silence while calls wait. A late timer is one tick, so a thread that runs late does not blame the server. */
@@ -55,8 +55,8 @@ export class Liveness {
     this.#schedule();
     if (heard) return this.#silence.restart();
     const step = this.#silence.tick(monitored.isConnected());
-    if (step !== "wait") monitored.check();
-    if (step === "probe-all") monitored.suspect();
-    if (step === "switch") monitored.giveUp();
+    if (step !== "wait") monitored.probe();
+    if (step === "probe-all") monitored.probeStandbys();
+    if (step === "switch") monitored.leaveSilent();
   }
 }

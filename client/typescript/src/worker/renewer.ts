@@ -160,7 +160,7 @@ export class Renewer {
       if (body.results?.length !== leases.length || body.requests?.length !== requests.length) throw new Transient("the response to a renewal is incomplete");
       for (const [i, entry] of leases.entries()) entry.resolve({ sent, result: body.results[i] });
       for (const [i, entry] of requests.entries()) entry.resolve({ sent, result: body.requests[i] });
-      if (leases.length > 0) this.#servers.endpoints.connectAhead(now() - sent);
+      if (leases.length > 0) this.#servers.endpoints.afterRenewal(now() - sent);
     } catch (error) {
       for (const entry of batch) entry.reject(error);
     }
@@ -185,7 +185,7 @@ export class Renewer {
         return reply;
       } catch (error) {
         if (!(error instanceof Transient) || !batch.some((entry) => this.#isLatest(entry))) throw error;
-        const hasAlternative = endpoints.current !== endpoint && endpoints.isUntried;
+        const hasAlternative = endpoints.current !== endpoint && !endpoints.hasFailed(endpoints.current);
         const isElecting = error.reason === "NOT_LEADER" && now() - endpoints.failingSince < ELECTION_TIME;
         if (!hasAlternative && !isElecting) throw error;
         if (!hasAlternative) await sleep(jitter(ELECTION_PAUSE));

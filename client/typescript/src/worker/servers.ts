@@ -131,7 +131,7 @@ export class Servers {
     // A connection keeps the certificate that it was opened with.
     if (failure.silent || failure.reason === "CERTIFICATE_EXPIRED") endpoint.closeIdle(failure.silentSince);
     if (failure.reason === "OTHER_CLUSTER" || endpoint !== this.current) return;
-    this.endpoints.recordFailure(endpoint, failure);
+    this.endpoints.handleFailure(endpoint, failure);
     if (endpoint === this.current) return;
     endpoint.streamer.suspend();
     if (this.current.streamer.isReady) this.#listener.streamReady(false);
@@ -270,7 +270,7 @@ export class Servers {
         if (isCurrent()) this.#listener.streamReady(true);
       },
       ended: () => isCurrent() && this.#listener.disconnected(),
-      suspect: () => isCurrent() && this.endpoints.checkStandbys(),
+      probeStandbys: () => isCurrent() && this.endpoints.probeStandbys(),
       silent: (failure) => {
         const wasCurrent = isCurrent();
         this.failed(endpoint, failure);

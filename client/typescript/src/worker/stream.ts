@@ -5,7 +5,7 @@ import type { Cause } from "../info.js";
 import { type Failure, fromFailure, noResponse, parseObject, Transient } from "./failure.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
-import { MAX_ADAPTIVE_TIMEOUT, type AdaptiveTimeout } from "./silence.js";
+import { type AdaptiveTimeout, MAX_ADAPTIVE_TIMEOUT } from "./silence.js";
 
 /** The size limits in UTF-16 code units, each of which takes up to three bytes. An oversized message would end the stream. */
 const MAX_OPERATION = 40_000;
@@ -55,7 +55,8 @@ export interface Socket {
 export interface StreamEvents {
   /** The stream has passed its probe, or has responded after a silence. */
   ready(): void;
-  suspect(): void;
+  /** Called one tick before the silence timeout. */
+  probeStandbys(): void;
   silent(failure: Transient): void;
   ended(failure: Transient): void;
   pushed(pushes: Pushes, clusterId: string): void;
@@ -78,7 +79,7 @@ export class Stream {
   #lastId = 0;
   #batch = "";
   /** The pending health check. */
-  #check?: { id: number; sent: number };
+  #probe?: { id: number; sent: number };
   /** Ends a stream that stays opening or silent. */
   #expiry?: NodeJS.Timeout;
 
@@ -95,12 +96,12 @@ export class Stream {
     this.liveness = new Liveness(adaptiveTimeout, {
       isWaiting: () => this.#pending.size > 0 && !this.#expiry,
       isConnected: () => true,
-      check: () => this.#sendCheck(),
-      suspect: () => events.suspect(),
-      giveUp: () => this.#giveUp(),
+      probe: () => this.#sendProbe(),
+      probeStandbys: () => events.probeStandbys(),
+      leaveSilent: () => this.#leaveSilent(),
     });
     this.#startExpiry();
-    socket.on("open", () => this.#sendCheck());
+    socket.on("open", () => this.#sendProbe());
     socket.on("message", (data) => this.#receive(data.toString()));
     for (const event of ["error", "close"] as const) socket.on(event, () => this.#end(new Transient("the connection was lost")));
   }
@@ -165,8 +166,8 @@ export class Stream {
     this.#endIfDrained();
   }
 
-  #sendCheck(): void {
-    this.#check ??= { id: this.#enqueue("keepAlive", "{}"), sent: now() };
+  #sendProbe(): void {
+    this.#probe ??= { id: this.#enqueue("keepAlive", "{}"), sent: now() };
   }
 
   #startExpiry(): void {
@@ -174,7 +175,7 @@ export class Stream {
   }
 
   /** Fails the pending operations, but keeps the socket in case the server responds after all. */
-  #giveUp(): void {
+  #leaveSilent(): void {
     const failure = noResponse(this.liveness.lastHeard);
     this.#startExpiry();
     if (this.state === "ready") {
@@ -193,11 +194,11 @@ export class Stream {
     let works = this.state !== "opening";
     for (const answer of message.answers ?? []) {
       const { id, failure } = answer;
-      const failedProbe = !works && id === this.#check?.id;
+      const failedProbe = !works && id === this.#probe?.id;
       if (failure && (!id || failedProbe)) return this.#end(toStreamFailure(failure));
-      if (id === this.#check?.id) {
-        this.#adaptiveTimeout.checked(now() - this.#check.sent);
-        this.#check = undefined;
+      if (id === this.#probe?.id) {
+        this.#adaptiveTimeout.checked(now() - this.#probe.sent);
+        this.#probe = undefined;
         works = true;
       }
       const pending = this.#pending.get(id);

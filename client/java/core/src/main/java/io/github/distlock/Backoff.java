@@ -6,8 +6,8 @@ import java.util.concurrent.TimeUnit;
 final class Backoff {
     private static final long MAX_RENEWAL_PAUSE = TimeUnit.SECONDS.toNanos(2);
     private static final long URGENT_RENEWAL_PAUSE = TimeUnit.MILLISECONDS.toNanos(500);
-    private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(20);
-    private static final long MAX_PAUSE = TimeUnit.SECONDS.toNanos(1);
+    private static final long MIN_ROUND_PAUSE = TimeUnit.MILLISECONDS.toNanos(20);
+    private static final long MAX_ROUND_PAUSE = TimeUnit.SECONDS.toNanos(1);
     /** After this time, a wait counts as accepted by its server. */
     static final long MIN_QUEUED = TimeUnit.MILLISECONDS.toNanos(250);
 
@@ -31,7 +31,7 @@ final class Backoff {
 
     /** Returns how long a call pauses after failing for this long, before jitter. client/conformance/rules/pauses.txt specifies it. */
     static long roundPause(long failing) {
-        return Math.min(Math.max(failing * 2 / 3, MIN_PAUSE), MAX_PAUSE);
+        return Math.min(Math.max(failing * 2 / 3, MIN_ROUND_PAUSE), MAX_ROUND_PAUSE);
     }
 
     /** Returns how long a renewal may be pending before it is repeated. */

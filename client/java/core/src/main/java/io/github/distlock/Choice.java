@@ -74,13 +74,17 @@ final class Choice<E> {
     }
 
     /**
-     * Records a renewal, and reports whether to connect to one more endpoint. That takes a quick renewal, so that thousands of holders
-     * reconnect only as fast as the servers can afford. Fewer than three endpoints are not a cluster that can fail over.
+     * Records a renewal, and reports whether it was quick. Only then may the client open another connection, so that thousands of holders
+     * reconnect only as fast as the servers can afford.
      */
     boolean renewed(long took) {
         fastestRenewal = Math.min(fastestRenewal, took);
-        boolean isQuick = took <= 2 * fastestRenewal + BUSY_MARGIN;
-        return isQuick && endpoints.size() > MAX_STANDBYS && standbys().size() < MAX_STANDBYS;
+        return took <= 2 * fastestRenewal + BUSY_MARGIN;
+    }
+
+    /** Returns false for fewer than three endpoints, which are not a cluster that can fail over. */
+    boolean needsStandby() {
+        return endpoints.size() > MAX_STANDBYS && standbys().size() < MAX_STANDBYS;
     }
 
     private boolean isReady(E endpoint) {

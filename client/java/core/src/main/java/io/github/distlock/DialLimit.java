@@ -12,7 +12,7 @@ final class DialLimit {
     /** The longest time between attempts to get another member from a load balancer. */
     static final long MAX_REBALANCE_PAUSE = TimeUnit.SECONDS.toNanos(5);
 
-    private static final long MIN_PAUSE = TimeUnit.MILLISECONDS.toNanos(50);
+    private static final long MIN_DIAL_PAUSE = TimeUnit.MILLISECONDS.toNanos(50);
     /** If no call needs a dial for this long, the next one begins a new outage. */
     private static final long OUTAGE_GAP = TimeUnit.SECONDS.toNanos(2);
 
@@ -34,7 +34,7 @@ final class DialLimit {
         if (now > next + OUTAGE_GAP) {
             first = now;
         }
-        next = now + jitter.applyAsLong(Math.min(Math.max((now - first) / 3, MIN_PAUSE), maxPause));
+        next = now + jitter.applyAsLong(Math.min(Math.max((now - first) / 3, MIN_DIAL_PAUSE), maxPause));
         return true;
     }
 

@@ -130,7 +130,7 @@ final class Health {
     /** Sends a health check, unless one is pending. */
     void probe() {
         if (route.isStreaming()) {
-            route.checkStream();
+            route.probeStream();
         } else if (check == null && state != State.DOWN) {
             long began = servers.now();
             FutureTask<?> request = new FutureTask<>(() -> runCheck(began), null);
@@ -224,7 +224,7 @@ final class Health {
         if (step == Silence.Step.PROBE_ALL) {
             servers.probeStandbys();
         } else if (step == Silence.Step.SWITCH) {
-            servers.leave(route);
+            servers.leaveSilent(route);
         }
     }
 }

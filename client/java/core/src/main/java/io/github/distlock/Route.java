@@ -248,7 +248,7 @@ final class Route {
     // Silence.
 
     /** Sends a health check on the stream, unless one is pending. */
-    void checkStream() {
+    void probeStream() {
         if (stream != null && probe == null) {
             sendProbe(stream);
         }

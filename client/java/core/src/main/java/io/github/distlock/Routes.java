@@ -66,13 +66,13 @@ final class Routes {
         return reasons.toString();
     }
 
-    void responded(Route route) {
+    void recordSuccess(Route route) {
         failures.remove(route);
         choice.endRound();
     }
 
     /** Records a failure, and leaves the endpoint. Every member forwards to the leader, so any other will do. */
-    void failed(Route route, String why) {
+    void handleFailure(Route route, String why) {
         if (all().contains(route)) {
             failures.put(route, why);
         }
@@ -83,9 +83,10 @@ final class Routes {
     }
 
     /** Connects to one more member if that is due. Otherwise all holders would need a handshake right after a failover. */
-    void renewed(long took) {
+    void afterRenewal(long took) {
         all().forEach(route -> route.health.silence.renewed(took));
-        if (!choice.renewed(took)) {
+        boolean isQuick = choice.renewed(took);
+        if (!isQuick || !choice.needsStandby()) {
             return;
         }
         long dueSince = servers.now() - STANDBY_PAUSE;

@@ -151,7 +151,7 @@ final class Servers {
             responded(attempt.route);
             attempt.route.health.lastSuccess = lastResponse;
             if (attempt.kind == Attempt.Kind.RENEWAL && !body.objects("results").isEmpty()) {
-                routes.renewed(lastResponse - attempt.sent);
+                routes.afterRenewal(lastResponse - attempt.sent);
             }
         }
         attempt.response.complete(body);
@@ -181,7 +181,7 @@ final class Servers {
     }
 
     private synchronized void responded(Route route) {
-        routes.responded(route);
+        routes.recordSuccess(route);
         lastResponse = now();
         failingSince = LeaseClock.NEVER;
         sawSilence = false;
@@ -208,7 +208,7 @@ final class Servers {
         if (mayBeLoadBalancer && rebalances.allow(now)) {
             attempt.route.endpoint.dropIdleConnections();
         }
-        routes.failed(attempt.route, failure.getMessage());
+        routes.handleFailure(attempt.route, failure.getMessage());
     }
 
     // Retries.
@@ -256,12 +256,12 @@ final class Servers {
     }
 
     /** Moves the attempts of a silent endpoint to another one. */
-    synchronized void leave(Route silent) {
+    synchronized void leaveSilent(Route silent) {
         sawSilence |= silent.health.isConnected();
         silent.health.markSilent();
         silent.health.lastSilence = now();
         routes.useAddressesOf(silent);
-        routes.failed(silent, "no response");
+        routes.handleFailure(silent, "no response");
         silent.leave();
         Threads.execute(listener::serverLeft);
     }
@@ -286,7 +286,7 @@ final class Servers {
         }
         // A call's last attempt may get only a moment, which says less than the endpoint's previous failure.
         boolean brief = now() - attempt.sent < BRIEF_ATTEMPT;
-        routes.failed(route, brief ? routes.lastFailure(route, "no response") : "no response");
+        routes.handleFailure(route, brief ? routes.lastFailure(route, "no response") : "no response");
     }
 
     /** Reports whether the attempt's endpoint has fallen silent since it was sent, so that its connection may be dead. */

@@ -9,8 +9,8 @@ import java.util.concurrent.TimeUnit;
 final class Silence {
     static final long MAX_ADAPTIVE_TIMEOUT = TimeUnit.SECONDS.toNanos(10);
 
-    private static final long MIN_TIMEOUT = TimeUnit.MILLISECONDS.toNanos(250);
-    private static final long MAX_TIMEOUT = TimeUnit.SECONDS.toNanos(1);
+    private static final long MIN_SILENCE = TimeUnit.MILLISECONDS.toNanos(250);
+    private static final long MAX_SILENCE = TimeUnit.SECONDS.toNanos(1);
     private static final int TICKS_PER_TIMEOUT = 4;
     /** A slow server may be silent for this many times its last response time. */
     private static final int RESPONSE_TIME_FACTOR = 3;
@@ -37,7 +37,7 @@ final class Silence {
     private long adaptiveTimeout;
 
     static long tickInterval(long shortestTtl) {
-        return Math.min(Math.max(shortestTtl / 8, MIN_TIMEOUT), MAX_TIMEOUT) / TICKS_PER_TIMEOUT;
+        return Math.min(Math.max(shortestTtl / 8, MIN_SILENCE), MAX_SILENCE) / TICKS_PER_TIMEOUT;
     }
 
     void restart() {

@@ -38,14 +38,14 @@ class RoutesTest {
     @Test
     void quickRenewalsConnectToTwoStandbys() {
         synchronized (servers) {
-            routes.renewed(0);
+            routes.afterRenewal(0);
             assertEquals(List.of(1), checked());
             health(1).responded();
-            routes.renewed(SLOW);
+            routes.afterRenewal(SLOW);
             assertEquals(List.of(1), checked());
-            routes.renewed(0);
+            routes.afterRenewal(0);
             health(2).responded();
-            routes.renewed(0);
+            routes.afterRenewal(0);
             assertEquals(List.of(1, 2), checked());
         }
     }
@@ -113,7 +113,7 @@ class RoutesTest {
     }
 
     private int failOver() {
-        routes.failed(routes.current(), "failed");
+        routes.handleFailure(routes.current(), "failed");
         return routes.all().indexOf(routes.current());
     }
 

@@ -116,7 +116,7 @@ class RulesTest {
 
         private String renewed(long took) {
             silence.renewed(took);
-            return choice == null ? "" : dialOrWait(choice.renewed(took));
+            return choice == null ? "" : dialOrWait(choice.renewed(took) && choice.needsStandby());
         }
 
         private String tick() {

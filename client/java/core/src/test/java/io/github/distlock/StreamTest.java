@@ -177,7 +177,7 @@ class StreamTest {
             Attempt first = sendWait(servers);
             first.route.bypassStream();
             pass(Duration.ofNanos(Fallback.RATIONING));
-            servers.leave(first.route);
+            servers.leaveSilent(first.route);
             assertEquals(Route.MAX_CONNECTIONS, requestsAmongManyWaits(servers));
             first.route.health.responded();
             assertEquals(0, requestsAmongManyWaits(servers), "the first response after the silence has ended the rationing");
@@ -189,7 +189,7 @@ class StreamTest {
         Servers servers = session().servers;
         servers.closeStreams();
         synchronized (servers) {
-            servers.leave(sendWait(servers).route);
+            servers.leaveSilent(sendWait(servers).route);
             assertEquals(Route.MAX_CONNECTIONS, requestsAmongManyWaits(servers));
         }
     }
@@ -264,7 +264,7 @@ class StreamTest {
         awaitRequest("GET /v1/stream");
         server.stallsHandshakes = false;
         synchronized (servers) {
-            servers.leave(first.route);
+            servers.leaveSilent(first.route);
             pass(Duration.ofSeconds(3));
             servers.send("locks/get", Map.of(), null, LeaseClock.NEVER);
             assertFalse(first.route.isOpeningStream(), "the stuck handshake is still in use");
