@@ -16,7 +16,7 @@ from .connection import HEALTH_CHECK, Connection, Priority, Rpc
 from .credentials import TLSFiles
 from .errors import CONNECTION_LOST, NO_RESPONSE, TransientError
 from .hosts import Host
-from .silence import MAX_PATIENCE, Circumstances, Silence
+from .silence import MAX_ADAPTIVE_TIMEOUT, Circumstances, Silence
 
 MAX_ENDPOINTS = 32  # limits those that lookups and redirects add
 STANDBY_PAUSE = 15.0  # seconds between dials of an endpoint that no call needs
@@ -103,7 +103,7 @@ class Endpoint:
             else:
                 self.close()
 
-        timer = asyncio.get_running_loop().call_later(MAX_PATIENCE, finish)
+        timer = asyncio.get_running_loop().call_later(MAX_ADAPTIVE_TIMEOUT, finish)
         check = Rpc(HEALTH_CHECK, (), lambda _: None, finish, Priority.URGENT)
         connection.start(check, b"")
 
@@ -199,7 +199,7 @@ class Endpoints(Choice[Endpoint]):
         if has_no_leader and self._is_lone and self.current in self.failed and self._rebalances.allow(now()):
             failed.discard()
 
-    def note_success(self) -> None:
+    def record_success(self) -> None:
         """Ends a round of failures."""
         if self.failed:
             self.end_round()
@@ -209,7 +209,8 @@ class Endpoints(Choice[Endpoint]):
         """Connects to one more member, unless the servers are busy. Otherwise all holders would need a handshake right after a failover."""
         for endpoint in self.all:
             endpoint.silence.renewed(took)
-        if not self.renewed(took):
+        is_quick = self.renewed(took)
+        if not is_quick or not self.needs_standby:
             return
         due = [e for e in self.all if e.state in (State.IDLE, State.DOWN) and now() - e.dialed_at >= STANDBY_PAUSE]
         if due:

@@ -1,18 +1,18 @@
 // Detects a server that has stopped, or whose packets get lost, although its connections stay open.
 
 import { now } from "../clock.js";
-import { type Patience, Silence } from "./silence.js";
+import { type AdaptiveTimeout, Silence } from "./silence.js";
 
 /** A stream, or the HTTP connections to one server. */
 export interface Monitored {
   isWaiting(): boolean;
   isConnected(): boolean;
   /** Sends a health check, unless one is pending. */
-  check(): void;
+  probe(): void;
   /** Called one tick before the timeout. */
-  suspect(): void;
+  probeStandbys(): void;
   /** Called at the timeout. */
-  giveUp(): void;
+  leaveSilent(): void;
 }
 
 /** Takes the steps of a Silence while calls wait. A late timer is one tick, so a thread that runs late does not blame the server. */
@@ -23,8 +23,8 @@ export class Liveness {
   #running = false;
   #heardThisTick = false;
 
-  constructor(patience: Patience, monitored: Monitored) {
-    this.#silence = new Silence(patience);
+  constructor(adaptiveTimeout: AdaptiveTimeout, monitored: Monitored) {
+    this.#silence = new Silence(adaptiveTimeout);
     this.#monitored = monitored;
   }
 
@@ -44,7 +44,7 @@ export class Liveness {
 
   #schedule(): void {
     this.#heardThisTick = false;
-    setTimeout(() => this.#tick(), Math.ceil(this.#silence.patience.circumstances.tickInterval));
+    setTimeout(() => this.#tick(), Math.ceil(this.#silence.adaptiveTimeout.circumstances.tickInterval));
   }
 
   #tick(): void {
@@ -55,8 +55,8 @@ export class Liveness {
     this.#schedule();
     if (heard) return this.#silence.restart();
     const step = this.#silence.tick(monitored.isConnected());
-    if (step !== "wait") monitored.check();
-    if (step === "probe-all") monitored.suspect();
-    if (step === "switch") monitored.giveUp();
+    if (step !== "wait") monitored.probe();
+    if (step === "probe-all") monitored.probeStandbys();
+    if (step === "switch") monitored.leaveSilent();
   }
 }

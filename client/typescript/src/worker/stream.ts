@@ -5,7 +5,7 @@ import type { Cause } from "../info.js";
 import { type Failure, fromFailure, noResponse, parseObject, Transient } from "./failure.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
-import { MAX_PATIENCE, type Patience } from "./silence.js";
+import { type AdaptiveTimeout, MAX_ADAPTIVE_TIMEOUT } from "./silence.js";
 
 /** The size limits in UTF-16 code units, each of which takes up to three bytes. An oversized message would end the stream. */
 const MAX_OPERATION = 40_000;
@@ -55,7 +55,8 @@ export interface Socket {
 export interface StreamEvents {
   /** The stream has passed its probe, or has responded after a silence. */
   ready(): void;
-  suspect(): void;
+  /** Called one tick before the silence timeout. */
+  probeStandbys(): void;
   silent(failure: Transient): void;
   ended(failure: Transient): void;
   pushed(pushes: Pushes, clusterId: string): void;
@@ -63,7 +64,7 @@ export interface StreamEvents {
 
 interface Pending {
   operation: string;
-  patient: boolean;
+  outlastsSilence: boolean;
   settle(error?: Error, body?: unknown): void;
 }
 
@@ -72,13 +73,13 @@ export class Stream {
   state: "opening" | "ready" | "silent" | "retired" | "ended" = "opening";
   readonly liveness: Liveness;
   readonly #socket: Socket;
-  readonly #patience: Patience;
+  readonly #adaptiveTimeout: AdaptiveTimeout;
   readonly #events: StreamEvents;
   readonly #pending = new Map<number, Pending>();
   #lastId = 0;
   #batch = "";
   /** The pending health check. */
-  #check?: { id: number; sent: number };
+  #probe?: { id: number; sent: number };
   /** Ends a stream that stays opening or silent. */
   #expiry?: NodeJS.Timeout;
 
@@ -86,21 +87,21 @@ export class Stream {
     socket: Socket,
     /** The cluster that the stream was opened for, or else the one that it has reported. */
     public clusterId: string,
-    patience: Patience,
+    adaptiveTimeout: AdaptiveTimeout,
     events: StreamEvents,
   ) {
     this.#socket = socket;
-    this.#patience = patience;
+    this.#adaptiveTimeout = adaptiveTimeout;
     this.#events = events;
-    this.liveness = new Liveness(patience, {
+    this.liveness = new Liveness(adaptiveTimeout, {
       isWaiting: () => this.#pending.size > 0 && !this.#expiry,
       isConnected: () => true,
-      check: () => this.#sendCheck(),
-      suspect: () => events.suspect(),
-      giveUp: () => this.#giveUp(),
+      probe: () => this.#sendProbe(),
+      probeStandbys: () => events.probeStandbys(),
+      leaveSilent: () => this.#leaveSilent(),
     });
     this.#startExpiry();
-    socket.on("open", () => this.#sendCheck());
+    socket.on("open", () => this.#sendProbe());
     socket.on("message", (data) => this.#receive(data.toString()));
     for (const event of ["error", "close"] as const) socket.on(event, () => this.#end(new Transient("the connection was lost")));
   }
@@ -111,7 +112,7 @@ export class Stream {
   }
 
   /** Queues an operation. It returns undefined if the request is too large. */
-  send<T>({ path, fields, timeout, signal, patient = false }: Outgoing): Promise<Incoming<T>> | undefined {
+  send<T>({ path, fields, timeout, signal, outlastsSilence = false }: Outgoing): Promise<Incoming<T>> | undefined {
     const json = JSON.stringify(fields);
     if (json.length > MAX_OPERATION) return undefined;
     return new Promise((resolve, reject) => {
@@ -129,7 +130,7 @@ export class Stream {
       const abort = (): void => this.#cancel(id, signal?.reason as Error);
       const timer = timeout <= MAX_TIMER ? setTimeout(() => this.#cancel(id, noResponse(sent)), timeout) : undefined;
       signal?.addEventListener("abort", abort);
-      this.#pending.set(id, { operation, patient, settle });
+      this.#pending.set(id, { operation, outlastsSilence, settle });
       this.liveness.start();
     });
   }
@@ -165,23 +166,23 @@ export class Stream {
     this.#endIfDrained();
   }
 
-  #sendCheck(): void {
-    this.#check ??= { id: this.#enqueue("keepAlive", "{}"), sent: now() };
+  #sendProbe(): void {
+    this.#probe ??= { id: this.#enqueue("keepAlive", "{}"), sent: now() };
   }
 
   #startExpiry(): void {
-    this.#expiry = setTimeout(() => this.#end(noResponse()), MAX_PATIENCE);
+    this.#expiry = setTimeout(() => this.#end(noResponse()), MAX_ADAPTIVE_TIMEOUT);
   }
 
   /** Fails the pending operations, but keeps the socket in case the server responds after all. */
-  #giveUp(): void {
+  #leaveSilent(): void {
     const failure = noResponse(this.liveness.lastHeard);
     this.#startExpiry();
     if (this.state === "ready") {
       this.state = "silent";
       this.#events.silent(failure);
     }
-    for (const [id, { patient }] of this.#pending) if (!patient) this.#cancel(id, failure);
+    for (const [id, { outlastsSilence }] of this.#pending) if (!outlastsSilence) this.#cancel(id, failure);
   }
 
   #receive(text: string): void {
@@ -193,11 +194,11 @@ export class Stream {
     let works = this.state !== "opening";
     for (const answer of message.answers ?? []) {
       const { id, failure } = answer;
-      const failedProbe = !works && id === this.#check?.id;
+      const failedProbe = !works && id === this.#probe?.id;
       if (failure && (!id || failedProbe)) return this.#end(toStreamFailure(failure));
-      if (id === this.#check?.id) {
-        this.#patience.checked(now() - this.#check.sent);
-        this.#check = undefined;
+      if (id === this.#probe?.id) {
+        this.#adaptiveTimeout.checked(now() - this.#probe.sent);
+        this.#probe = undefined;
         works = true;
       }
       const pending = this.#pending.get(id);
