@@ -142,6 +142,15 @@ func (s *stub) List(context.Context, *pb.ListRequest) (*pb.ListResponse, error) 
 	return &pb.ListResponse{Locks: []*pb.Lock{{Name: "somebody's"}}}, nil
 }
 
+// leaseStub lists a lease, whatever the filter.
+type leaseStub struct {
+	pb.UnimplementedLeaseServiceServer
+}
+
+func (leaseStub) List(context.Context, *pb.ListLeasesRequest) (*pb.ListLeasesResponse, error) {
+	return &pb.ListLeasesResponse{Leases: []*pb.Lease{{LeaseId: 1, Owner: "other", Principal: "token:other"}}}, nil
+}
+
 func (s *stub) History(context.Context, *pb.HistoryRequest) (*pb.HistoryResponse, error) {
 	return &pb.HistoryResponse{Entries: []*pb.HistoryEntry{{Name: "somebody's"}}}, nil
 }
@@ -166,6 +175,7 @@ func (s *stub) serve(t *testing.T, address string) (stop func()) {
 	}))
 	pb.RegisterLockServiceServer(server, s)
 	pb.RegisterClusterServiceServer(server, s)
+	pb.RegisterLeaseServiceServer(server, leaseStub{})
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(l) }()
 	return func() {
@@ -336,6 +346,11 @@ func TestIgnoredFiltersGiveNoWrongAnswer(t *testing.T) {
 		for name, filter := range map[string]ListOption{"HasWaiters": HasWaiters(), "NameContains": NameContains("/workers/"), "InMode": InMode("shared")} {
 			if locks, _, err := c.ListAll(t.Context(), "", filter); err != nil || len(locks) > 0 {
 				t.Errorf("ListAll with %s = %v, %v; want no locks", name, locks, err)
+			}
+		}
+		for _, filter := range [][2]string{{"ann", ""}, {"", "token:ann"}} {
+			for l, err := range c.Admin().LeasesOf(t.Context(), filter[0], filter[1]) {
+				t.Errorf("LeasesOf(%q) yielded %v, %v; want no leases", filter, l, err)
 			}
 		}
 		if h, err := c.History(t.Context(), "", AsPrefix(), Failed()); !errors.Is(err, ErrNoHistory) {

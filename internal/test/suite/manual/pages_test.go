@@ -225,7 +225,8 @@ func TestLinksResolve(t *testing.T) {
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	texts := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/dev/*.md", "docs/*/README.md", ".github/*.md", "*/DESIGN.md", "*/*/DESIGN.md"} {
+	patterns := []string{"*.md", "docs/*.md", "docs/dev/*.md", "docs/*/README.md", ".github/*.md", "*/DESIGN.md", "*/*/DESIGN.md", "*/*/*/DESIGN.md"}
+	for _, pattern := range patterns {
 		files, err := filepath.Glob(filepath.Join(repository, pattern))
 		if err != nil || len(files) == 0 {
 			t.Fatalf("%s: %v", pattern, err)
