@@ -11,7 +11,7 @@ fast="$fast,!DistlockRegistryTest#partitioned*+interruptedTry*+*LostLock*+*After
 fast="$fast,!RunningTaskTest#lossIsLogged*+*ClientIsClosed,!AutoConfigurationTest#holdOutlives*"
 mvn -B -ntp -Dstyle.color=never -Dbinary="$binary" -Dtest="$fast" test \
 	dependency:build-classpath -DincludeArtifactIds=nanojson -Dmdep.outputFile=target/classpath
-(cd ../.. && ${GO:-go} test -vet=off -c -o "$tools/conformance" ./client/conformance)
+(cd ../.. && ${GO:-go} test -tags full -vet=off -c -o "$tools/conformance" ./client/conformance)
 
 # The suite starts about fifty JVMs. A class data archive, which works only with jars, halves the cost of each.
 jar -cf "$tools/program.jar" -C core/target/classes .

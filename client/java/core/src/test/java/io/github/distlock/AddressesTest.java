@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
@@ -25,13 +26,14 @@ class AddressesTest {
     private volatile HttpHandler byName = HttpExchange::close;
     private volatile HttpHandler byAddress = SUCCESS;
     private final AtomicLong time = new AtomicLong();
+    private final AtomicInteger lookups = new AtomicInteger();
     @AutoClose
     private final FakeServer server = new FakeServer(exchange -> {
         boolean named = exchange.getRequestHeaders().getFirst("Host").startsWith("localhost");
         (named ? byName : byAddress).handle(exchange);
     });
     private final Servers servers = new Servers(List.of(new Endpoint(server.url().replace("127.0.0.1", "localhost"), NONE)), false,
-            new LeaseClock(time::get, () -> 0, () -> 0), () -> { }, name -> parse("127.0.0.2", "127.0.0.1"));
+            new LeaseClock(time::get, () -> 0, () -> 0), () -> { }, this::resolve);
     private final Addresses addresses = new Addresses(new Endpoint("https://locks.test:1", NONE));
 
     AddressesTest() throws Exception {}
@@ -108,9 +110,18 @@ class AddressesTest {
         }
     }
 
+    private InetAddress[] resolve(String name) throws UnknownHostException {
+        lookups.incrementAndGet();
+        return parse("127.0.0.2", "127.0.0.1");
+    }
+
+    /** Lookups run in the background, but one at a time. Their number shows what the client knows, however slow the machine is. */
     private void callUntilAddressIsUsed() throws Exception {
         Attempt last;
+        int calls = 0;
         do {
+            assertTrue(lookups.get() < 10, "the client has looked up the name ten times, and has used none of its addresses");
+            assertTrue(calls++ < 2_000, "the client has made 2,000 calls, and has used none of the name's addresses");
             time.addAndGet(TimeUnit.MILLISECONDS.toNanos(100));
             last = call();
         } while (last.route.endpoint.url.contains("localhost") || !wasAnswered(last));

@@ -1,5 +1,6 @@
 package io.github.distlock;
 
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.util.Map;
@@ -33,6 +34,7 @@ final class Background<T> {
 
     void awaitParked() throws InterruptedException {
         while (thread.getState() != Thread.State.WAITING && thread.getState() != Thread.State.TIMED_WAITING) {
+            assertFalse(isDone(), "the task ended instead of waiting");
             Thread.sleep(1);
         }
     }

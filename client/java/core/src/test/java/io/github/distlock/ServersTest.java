@@ -51,6 +51,7 @@ class ServersTest {
             proxy.paths.clear();
             var retried = new Background<>(() -> client.holders("retried"));
             while (Collections.frequency(proxy.paths, "/v1/locks/get") < 2) {
+                assertFalse(retried.isDone(), "the call ended without a retry");
                 Thread.sleep(5);
             }
             status.set(200);
@@ -136,7 +137,8 @@ class ServersTest {
         var clock = new LeaseClock(time::incrementAndGet, () -> 0, () -> 0);
         try (var proxy = new FakeServer(exchange -> FakeServer.respond(exchange, 200, "{'hold': {'token': 1, 'leaseId': 1, 'locks': [{'name': 'a'}]}}"));
                 var client = Distlock.builder(proxy.url()).clock(clock).timeout(Duration.ofHours(1)).onWarning(warnings::add).build()) {
-            while (warnings.isEmpty() || Collections.frequency(proxy.paths, "/v1/stream") < 6) {
+            for (int calls = 0; warnings.isEmpty() || Collections.frequency(proxy.paths, "/v1/stream") < 6; calls++) {
+                assertTrue(calls < 1_000, "the client has not warned, or has stopped trying to open a WebSocket");
                 client.acquire("a", OPTIONS).close();
                 time.addAndGet(Fallback.WARN_AFTER);
             }
