@@ -189,6 +189,16 @@ func TestDiagnose(t *testing.T) {
 			}
 			r.updateMembers()
 		}, []string{"wrong n1 disk the disk is stalled: a write has taken 3s"}},
+		"a member that reaches no other, because its disk hangs": {func(r *Report) {
+			r.Servers[2].Health.DiskTrouble = "the disk is stalled: a write has taken 3s so far"
+			r.Servers[2].Status.Leader = ""
+			cut(r, 0, 2)
+			cut(r, 1, 2)
+		}, []string{"wrong n3 disk the disk is stalled"}},
+		"a member that is behind, because its disk has failed": {func(r *Report) {
+			r.Servers[1].Health.DiskTrouble = "the disk is not writable: input/output error"
+			r.Members[1].Healthy, r.Members[1].AppliedIndex = false, 10
+		}, []string{"wrong n2 disk the disk is not writable"}},
 		"a history with missing events":     {func(r *Report) { r.Servers[0].Status.History = &client.HistoryStatus{} }, []string{"hint n1 history not being recorded"}},
 		"a slow disk":                       {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
 		"too few syncs to call a disk slow": {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
