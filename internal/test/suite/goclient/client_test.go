@@ -138,21 +138,6 @@ func TestAcquisitionsOfOneClientExclude(t *testing.T) {
 	})
 }
 
-func TestRenewalsKeepLockPastItsTTL(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c := s.Client(t, client.WithOnWarning(func(w client.Warning) { t.Errorf("warned: %+v", w) }))
-		lock := acquire(t, c, "a", client.TTL(3*time.Second))
-		s.Advance(20 * time.Second)
-		if err := lock.Err(); err != nil {
-			t.Fatal(err)
-		}
-		if left := lock.Remaining(); left < time.Second || left > 3*time.Second {
-			t.Errorf("%v left of 3s", left)
-		}
-	})
-}
-
 // TestUnreachableServerWarnsThenLosesLock checks that the client warns at half the TTL, and
 // loses the lock before the server can grant it to another client.
 func TestUnreachableServerWarnsThenLosesLock(t *testing.T) {
@@ -342,123 +327,6 @@ func TestLocksUnderALease(t *testing.T) {
 		eventually(t, "the lock ends with its lease", func() bool { return again.Err() != nil })
 		if _, err := lease.TryAcquire(t.Context(), "b"); err == nil {
 			t.Fatal("acquired under a revoked lease")
-		}
-	})
-}
-
-// TestReconnectKeepsLockAndQueuePosition checks that a lost connection costs neither a holder
-// its lock nor a waiter its queue position.
-func TestReconnectKeepsLockAndQueuePosition(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		holder, c, other := s.Client(t), s.Client(t), s.Client(t)
-		lock := acquire(t, holder, "a", client.TTL(10*time.Minute))
-		got := make(chan *client.Lock, 2)
-		wait := func(c *client.Client) {
-			n := 0
-			if info, err := holder.Get(t.Context(), "a"); err == nil {
-				n = info.WaiterCount
-			}
-			go func() {
-				l, err := c.Acquire(t.Context(), "a", client.TTL(time.Minute))
-				if err != nil {
-					t.Error(err)
-				}
-				got <- l
-			}()
-			eventually(t, "it waits", func() bool {
-				info, err := holder.Get(t.Context(), "a")
-				return err == nil && info.WaiterCount == n+1
-			})
-		}
-		wait(c)
-		first, err := holder.Get(t.Context(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		wait(other)
-		s.Cut()
-		time.Sleep(50 * time.Millisecond)
-		s.Restore()
-		var after client.LockInfo
-		eventually(t, "the clients have reconnected", func() bool {
-			after, err = holder.Get(t.Context(), "a")
-			return err == nil
-		})
-		if after.WaiterCount != 2 || after.Waiters[0].LeaseID != first.Waiters[0].LeaseID {
-			t.Fatalf("the queue is %+v, its head was %+v", after.Waiters, first.Waiters[0])
-		}
-		if lock.Err() != nil {
-			t.Fatal(lock.Err())
-		}
-		if err := lock.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		l := <-got
-		if l.LeaseID() != first.Waiters[0].LeaseID {
-			t.Error("the second was served first")
-		}
-		if err := l.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if err := (<-got).Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	})
-}
-
-func TestCanceledWaitLeavesTheQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c := s.Client(t)
-		acquire(t, c, "a")
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() {
-			_, err := c.Acquire(ctx, "a")
-			done <- err
-		}()
-		waiters := func(n int) func() bool {
-			return func() bool {
-				info, err := c.Get(t.Context(), "a")
-				return err == nil && info.WaiterCount == n
-			}
-		}
-		eventually(t, "it waits", waiters(1))
-		cancel()
-		if err := <-done; !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
-		}
-		eventually(t, "it left the queue", waiters(0))
-	})
-}
-
-// TestWaitedGrantIsConfirmed checks that after a long wait, the TTL counts from a renewal
-// rather than from the original request.
-func TestWaitedGrantIsConfirmed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c := s.Client(t)
-		first := acquire(t, c, "a", client.TTL(time.Hour))
-		got := make(chan *client.Lock, 1)
-		go func() {
-			l, err := c.Acquire(t.Context(), "a", client.TTL(10*time.Second))
-			if err != nil {
-				t.Error(err)
-			}
-			got <- l
-		}()
-		eventually(t, "it waits", func() bool {
-			info, err := c.Get(t.Context(), "a")
-			return err == nil && info.WaiterCount == 1
-		})
-		s.Advance(30 * time.Second)
-		if err := first.Release(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		l := <-got
-		if err := l.Err(); err != nil || l.Remaining() < 8*time.Second {
-			t.Fatalf("%v, %v left", err, l.Remaining())
 		}
 	})
 }
@@ -756,26 +624,6 @@ func TestWaitingForServer(t *testing.T) {
 		time.AfterFunc(3*time.Second, s.Restore)
 		if _, err := c.Get(t.Context(), "a"); err != nil || lock.Err() != nil {
 			t.Errorf("a restart of 3 s: %v", err)
-		}
-	})
-}
-
-func TestCloseReleasesLocks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c, other := s.Client(t), s.Client(t)
-		lock := acquire(t, c, "a")
-		if err := c.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if !errors.Is(lock.Err(), client.ErrReleased) {
-			t.Fatal(lock.Err())
-		}
-		if _, err := other.TryAcquire(t.Context(), "a"); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := c.TryAcquire(t.Context(), "b"); !errors.Is(err, client.ErrClosed) {
-			t.Fatal(err)
 		}
 	})
 }

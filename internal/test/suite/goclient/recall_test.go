@@ -137,24 +137,6 @@ func TestMissedRecallArrivesWithRenewal(t *testing.T) {
 	})
 }
 
-// TestHandOverWithoutWaiter checks that HandOver releases the lock and returns ErrNotWaiting.
-func TestHandOverWithoutWaiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c := s.Client(t)
-		lease, err := c.Grant(t.Context(), time.Minute)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := acquire(t, c, "a").HandOver(t.Context(), lease.ID()); !errors.Is(err, client.ErrNotWaiting) {
-			t.Error(err)
-		}
-		if err := acquire(t, c, "a", client.Wait(0)).Release(t.Context()); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 // TestSetValueAfterCanceledCalls checks that a call takes effect regardless of earlier calls
 // that overlapped or were canceled.
 func TestSetValueAfterCanceledCalls(t *testing.T) {

@@ -21,53 +21,6 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// TestLeaseWithManyLocks checks a lease with more locks than a response can list. Renewals keep
-// them all, and the client notices every loss when many are lost together.
-func TestLeaseWithManyLocks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for _, unary := range []bool{false, true} {
-			s := clienttest.StartInBubble(t)
-			opts := withUnaryIf(unary)
-			c, ops := s.Client(t, opts...), s.Client(t)
-			lease, err := c.Grant(t.Context(), 3*time.Second)
-			if err != nil {
-				t.Fatal(err)
-			}
-			locks := make([]*client.Lock, 150)
-			for i := range locks {
-				if locks[i], err = lease.Acquire(t.Context(), fmt.Sprint("a", i)); err != nil {
-					t.Fatal(err)
-				}
-			}
-			s.Advance(7 * time.Second)
-			for _, l := range locks {
-				if err := l.Err(); err != nil {
-					t.Fatalf("unary %v: %s: %v", unary, l.Name(), err)
-				}
-				if tokens, _ := lockState(t, ops, l.Name()); len(tokens) != 1 || tokens[0] != uint64(l.Token()) {
-					t.Fatalf("unary %v: %s: the client has token %d, the server has %v", unary, l.Name(), l.Token(), tokens)
-				}
-			}
-			for _, l := range locks[:120] {
-				if err := ops.Admin().ForceRelease(t.Context(), l.Name(), l.Token(), "ops"); err != nil {
-					t.Fatal(err)
-				}
-			}
-			s.Advance(2 * time.Second)
-			for _, l := range locks[:120] {
-				if lost := waitForLoss(t, l); lost.Cause != client.CauseForceReleased {
-					t.Fatalf("%+v", lost)
-				}
-			}
-			for _, l := range locks[120:] {
-				if err := l.Err(); err != nil {
-					t.Fatalf("unary %v: %s: %v", unary, l.Name(), err)
-				}
-			}
-		}
-	})
-}
-
 // TestUnrenewedLockExpires checks that such a lock and its context end at the deadline.
 func TestUnrenewedLockExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

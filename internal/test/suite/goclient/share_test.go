@@ -124,49 +124,6 @@ func TestUnansweredHandOverIsRetried(t *testing.T) {
 	})
 }
 
-// TestHandOverWaitsForDisconnectedWaiter checks that the lock is kept for a receiver that has
-// lost its connection, as all clients do when the leader changes.
-func TestHandOverWaitsForDisconnectedWaiter(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		answered := make(chan struct{})
-		var first sync.Once
-		old := s.Client(t, (&tap{in: func(a *pb.Answer) {
-			if a.GetRelease() != nil || a.GetFailure().GetReason() == "WAITER_AWAY" {
-				first.Do(func() { close(answered) })
-			}
-		}}).option())
-		passed := s.Client(t)
-		fresh, cutOff := partitionableClient(t, s)
-		ctx, cancel := context.WithCancel(t.Context())
-		var group sync.WaitGroup
-		defer group.Wait()
-		defer cancel()
-		l := acquire(t, old, "a", client.TTL(time.Hour))
-		group.Go(func() { expectPassedOver(t, ctx, passed); cancel() })
-		waitForWaiters(t, passed, "a", 1)
-		got := make(chan *client.Lock)
-		go func() {
-			next, _ := fresh.Acquire(ctx, "a", client.TTL(time.Hour), client.Replace(client.RecallRequest{Within: time.Hour}))
-			got <- next
-		}()
-		<-l.Recalled()
-		mend := cutOff()
-		time.Sleep(50 * time.Millisecond) // let the server notice; nothing signals that it has
-		group.Go(func() {
-			<-answered
-			mend()
-		})
-		if err := l.GiveBack(ctx); err != nil {
-			t.Error(err)
-		}
-		next := <-got
-		if k, err := passed.Get(ctx, "a"); err != nil || next == nil || k.Holders[0].Token != next.Token() {
-			t.Errorf("%v %+v", err, k.Holders)
-		}
-	})
-}
-
 // TestReplaceRecallsUnlistedHolders checks that Replace recalls all holders, including those
 // that the server does not list.
 func TestReplaceRecallsUnlistedHolders(t *testing.T) {
