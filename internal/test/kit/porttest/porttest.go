@@ -14,7 +14,8 @@ import (
 // The Makefile uses port 7900.
 var (
 	Faults     = newRange(10_000, 10_000)
-	E2E        = newRange(20_000, 5_000)
+	E2E        = newRange(20_000, 4_900)
+	Smoke      = newRange(24_900, 100)
 	Run        = newRange(25_000, 5_000)
 	Benchmarks = newRange(30_000, 2_000)
 	Console    = newRange(32_000, 700)
