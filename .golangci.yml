@@ -1,7 +1,7 @@
 # These limits apply to new code only, tests included. make lint runs go vet and staticcheck on all code.
 version: "2"
 run:
-  build-tags: [alerts, dependency, examples, helm, large, mcp, model, original, promises, recipes, upgrade]
+  build-tags: [alerts, dependency, examples, full, helm, large, lint, mcp, model, original, promises, recipes, upgrade]
 linters:
   default: none
   enable: [gocyclo, ineffassign, lll, misspell]

@@ -46,19 +46,24 @@ build: ## build the distlock binary
 	$(GO) build -o distlock ./cmd/distlock
 
 .PHONY: test
-test: ## run every test, and each exploration at its smallest size
+test: ## run the quick tests
 	$(GO) test ./...
 
+.PHONY: test-full
+test-full: ## run every Go test, and each exploration at its smallest size
+	$(GO) test ./... -tags full
+
 .PHONY: check
-check: lint test ## lint and test; run this before pushing
+check: lint test-full ## lint and run every Go test; run this before pushing
 
 .PHONY: lint
-lint: ## run gofmt, go vet and staticcheck
+lint: ## run gofmt, go vet and staticcheck, and check that the planted bugs compile
 	@files=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); test -z "$$files" || { echo "gofmt -w these:" $$files; exit 1; }
-	$(GO) vet -tags alerts,dependency,helm,large,mcp,model,original,promises,recipes,upgrade ./...
-	$(GO) vet -tags portable ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
+	$(GO) vet -tags alerts,dependency,full,helm,large,lint,mcp,model,original,promises,recipes,upgrade ./...
+	$(GO) vet -tags full,portable ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
 	$(GO) vet -C internal/packaging .
-	GOGC=300 $(GO) run $(STATICCHECK) ./...
+	GOGC=300 $(GO) run $(STATICCHECK) -tags full,lint ./...
+	$(GO) test -tags lint -vet=off -run TestMutantsCompile ./internal/test/cmd/mutants
 
 $(BUF_INSTALLED):
 	python3 -m venv $(TOOLS)/buf-venv
@@ -73,6 +78,34 @@ generate: $(BUF_INSTALLED) ## generate the protobuf and gRPC code (needs python3
 	cd proto && PATH=$(TOOLS):$$PATH buf lint
 	cd proto && PATH=$(TOOLS):$$PATH buf generate
 	client/python/generate.sh $(TOOLS)/python-generate
+
+##@ The tests of one area, including its slow ones
+
+SUITE := ./internal/test/suite
+
+.PHONY: test-lease
+test-lease: ## test the state machine and the lease manager, also in the simulator
+	$(GO) test -tags full ./lease/... $(SUITE)/simulation
+
+.PHONY: test-api
+test-api: ## test the gRPC and HTTP APIs, authorization and limits
+	$(GO) test -tags full ./proto/... ./transport/... ./internal/server/auth ./internal/server/bound ./internal/server/gateway $(SUITE)/api
+
+.PHONY: test-server
+test-server: ## test the server and replication, also as real processes and under faults
+	$(GO) test -tags full ./internal/server/... $(SUITE)/stack $(SUITE)/e2e $(SUITE)/faults
+
+.PHONY: test-client
+test-client: ## test the Go client, also against servers and in the conformance suite
+	$(GO) test -tags full ./client/... $(SUITE)/goclient $(SUITE)/stack
+
+.PHONY: test-cli
+test-cli: ## test the commands, including distlock run
+	$(GO) test -tags full ./cmd/... ./internal/cli/... $(SUITE)/run
+
+.PHONY: test-manual
+test-manual: ## run the manual's examples, and check its links and its lists of flags, metrics and methods
+	$(GO) test -tags full $(SUITE)/manual
 
 ##@ Other checks and upkeep
 
@@ -100,7 +133,7 @@ check-generated: generate ## fail if the generated code is out of date
 tidy: ## run go mod tidy in every module; do this after changing the main module's requirements
 	for module in $$(git ls-files go.mod '*/go.mod' ':!client/typescript'); do $(GO) mod tidy -C $$(dirname $$module) || exit; done
 
-##@ Suites that .ci/run adds to make test
+##@ Suites that .ci/run adds to make check
 
 # Packages whose goroutines share memory, slowest first. hashicorp/raft and its codec are not instrumented, because it has its own races.
 RACE := ./internal/cli/supervise ./internal/server/replica ./internal/test/suite/api ./internal/test/suite/goclient ./internal/server ./internal/cli/mcpserver \
@@ -111,7 +144,7 @@ RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed Te
 	TestContendedFloodIsFullyAccountedFor TestHistoryMatchesOracle TestSizeLimit TestShortHoldsAreCountedAtHighRates TestFileLeavesRoomForTheLog \
 	TestTimersBeyondTheWheel TestWheelMatchesList TestWatchFromHistory TestRenewalSpansSeveralMessages TestFollowerCatchesUpOnLargeEntries \
 	TestFlippedBits TestDamagedFiles TestEveryPrefixOfTheLog TestMetricsFollowTheConventions TestAlertsAndDashboardUseExportedMetrics \
-	TestWitnessReportsDuringSignalStorm TestManyConcurrentShortHoldsAreCounted TestPageSizeIsLimited TestRenewManyLeases TestLeaseWithManyLocks \
+	TestWitnessReportsDuringSignalStorm TestManyConcurrentShortHoldsAreCounted TestPageSizeIsLimited TestRenewManyLeases \
 	TestFlippedBitsAreNeverServed TestTornTail TestTornSeal TestSnapshotThresholdSurvivesRestarts TestOriginalListsOnlyDeclaredLocks \
 	TestSocketsAreAuditedLikeRequests TestUnreadSocketsAreClosedEarlyWhenCrowded
 
@@ -119,7 +152,7 @@ RACE_SKIP := TestUnauthorizedRequestsAreCheap TestOrdinaryClientsAreNotSlowed Te
 # timers at the same time crash the detector. It detects missing synchronization, so it also works on one thread.
 .PHONY: race
 race: ## run the race detector (needs gcc)
-	CGO_ENABLED=1 $(GO) test -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' \
+	CGO_ENABLED=1 $(GO) test -tags full -race -vet=off -cpu 1 -timeout 30m '-gcflags=all=-dwarf=false -d=checkptr=0' \
 	  -gcflags=github.com/hashicorp/raft=-race=false -gcflags=github.com/hashicorp/go-msgpack/...=-race=false \
 	  -skip "^($$(echo $(RACE_SKIP) | tr ' ' '|'))$$" $(RACE)
 
@@ -145,7 +178,7 @@ console: ## test the console in a real browser (needs Debian's chromium-headless
 
 .PHONY: original-protocol
 original-protocol: $(BUF_INSTALLED) ## drive the server from Python and buf curl (needs python3-grpcio, python3-grpc-tools)
-	PATH=$(TOOLS):$$PATH $(GO) test -tags original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/suite/e2e
+	PATH=$(TOOLS):$$PATH $(GO) test -tags full,original -run "TestOriginalProtocol|TestPythonOverTLS|TestBufCurl" -v ./internal/test/suite/e2e
 
 RULES := docs/deploy/prometheus
 
@@ -154,18 +187,18 @@ alerts: ## check the Prometheus rules and trigger each alert with its fault (nee
 	@command -v promtool >/dev/null || { echo "promtool not found: install Prometheus, for example Debian's prometheus package"; exit 1; }
 	promtool check rules $(RULES)/alerts.yml
 	promtool test rules $(RULES)/*_test.yml
-	$(GO) test -tags alerts -count=1 -run TestEveryAlertFires ./internal/server
+	$(GO) test -tags full,alerts -count=1 -run TestEveryAlertFires ./internal/server
 
 MCP_SDK := mcp==2.4.1
 
 .PHONY: mcp
 mcp: ## drive distlock mcp with the official Python SDK (needs python3-venv)
 	test -x $(TOOLS)/mcp/bin/mcp || { python3 -m venv $(TOOLS)/mcp && $(TOOLS)/mcp/bin/pip install -q --no-compile $(MCP_SDK); }
-	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/suite/e2e
+	PATH=$(TOOLS)/mcp/bin:$$PATH $(GO) test -tags full,mcp -vet=off -count=1 -run TestMCPPythonSDK ./internal/test/suite/e2e
 
 .PHONY: macos-code
 macos-code: ## test the code that macOS uses, on Linux
-	$(GO) test -tags portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
+	$(GO) test -tags full,portable -vet=off -count=1 -run '^Test(Run|NestedRun|Terminal|Portable|Sweeper)|^TestScripts$$/^(run|recall|replace)$$' ./cmd/distlock ./internal/cli/supervise ./internal/test/suite/run
 
 $(HELM_DIR):
 	micromamba create -y -q -p $@ -c conda-forge $(HELM)
@@ -208,7 +241,7 @@ java-integration: build ## test ShedLock, Spring, the JDBC guard, docs/java.md a
 
 .PHONY: conformance
 conformance: ## run the client conformance suite against PROGRAM; WITHOUT lists the features that it lacks, and HTTP=1 selects the HTTP API (see client/conformance/README.md)
-	$(GO) test -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http -nginx "$(NGINX)"))
+	$(GO) test -tags full -count=1 -v ./client/conformance $(if $(PROGRAM),-args -program "$(PROGRAM)" -without "$(WITHOUT)" $(if $(HTTP),-http -nginx "$(NGINX)"))
 
 ##@ Integration with third-party tools
 
@@ -238,11 +271,11 @@ client-installs: ## install the Go and Python clients as another project would, 
 
 .PHONY: large-jobs
 large-jobs: ## pause and resume jobs with 2,000 processes or threads (needs strace)
-	$(GO) test -tags large -vet=off -count=1 -run TestRunPausesLargeJobs ./internal/test/suite/run
+	$(GO) test -tags full,large -vet=off -count=1 -run TestRunPausesLargeJobs ./internal/test/suite/run
 
 .PHONY: recipes
 recipes: ## test docs/recipes.md with the real tools, installed in your cache directory (needs curl, default-jre-headless, maven, python3-venv and micromamba)
-	$(GO) test -tags recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
+	$(GO) test -tags full,recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
 
 .PHONY: orms
 orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
@@ -298,7 +331,7 @@ OLD ?=
 
 .PHONY: upgrade-test
 upgrade-test: ## run each release, or only OLD, alongside this build and upgrade a cluster under load in both orders
-	$(GO) test -tags upgrade ./internal/test/suite/faults -v -timeout 30m -run '^TestUpgrade/$(OLD)'
+	$(GO) test -tags full,upgrade ./internal/test/suite/faults -v -timeout 30m -run '^TestUpgrade/$(OLD)'
 
 # The total time for all explorations; a release needs two hours. ONLY selects explorations by name.
 BUDGET ?= 2h

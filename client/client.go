@@ -30,6 +30,8 @@
 // Deadlines alone cannot prevent a late write, because a process can be paused between checking
 // its lock and writing. Only a guard at the resource rejects such a write. Package fence and its
 // subpackages have guards for files, SQL databases, Redis, HTTP and gRPC.
+//
+// Contributors: most tests of this package need a server, and `make test-client` runs them.
 package client
 
 import (

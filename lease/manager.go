@@ -15,6 +15,8 @@
 // The manager trusts the Caller of an operation: authentication and authorization
 // are the server's job. The package is internal to the server, and its names may
 // change at any time. Programs that use distlock import client, fence or proto.
+//
+// `make test-lease` also tests it in the simulator.
 package lease
 
 import (

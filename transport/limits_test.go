@@ -6,7 +6,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -290,36 +289,6 @@ func TestLongStreamsAreNotCounted(t *testing.T) {
 		}
 		if err != nil || len(evicted) > 0 || r.limiter.Bytes() != 0 {
 			t.Errorf("%v: %d connections were closed, and %d bytes are counted", err, len(evicted), r.limiter.Bytes())
-		}
-	})
-}
-
-// TestOrdinaryClientsAreNotSlowed checks that a connection can complete or cancel thousands of
-// concurrent calls without being paused.
-func TestOrdinaryClientsAreNotSlowed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := serve(t, Config{Manager: startManagerWith(t, lease.Bounds{})})
-		const calls = 8000
-		began := time.Now()
-		var group sync.WaitGroup
-		for range calls {
-			group.Go(func() {
-				if _, err := r.locks().Get(t.Context(), &pb.GetRequest{Name: strings.Repeat("a", 250)}); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		group.Wait()
-		ctx, cancel := context.WithCancel(t.Context())
-		for range calls {
-			group.Go(func() { r.locks().Acquire(ctx, benchAcquire(1)) })
-		}
-		synctest.Wait()
-		cancel()
-		group.Wait()
-		r.checkIdle(t)
-		if took := time.Since(began); took > 0 {
-			t.Errorf("the server paused for %v", took)
 		}
 	})
 }

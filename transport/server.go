@@ -23,6 +23,8 @@
 //
 // The package is internal to the server and not a stable API: names may change at any time.
 // Programs that use distlock import client, fence, or proto.
+//
+// Most of its tests need a whole server, and `make test-api` runs them.
 package transport
 
 import (

@@ -32,6 +32,9 @@ var (
 	nginx    = flag.String("nginx", "", "with -http, put nginx in front of each member: upgrade passes WebSockets on, and plain does not")
 )
 
+// fullTier is set by the build tag full. It adds the scenarios that run the Go client in real time.
+var fullTier bool
+
 // maxSharing is how many cases run in one program at a time. They must be able to renew their
 // leases even if other work suddenly takes most of the machine.
 const maxSharing = 32
@@ -71,6 +74,9 @@ func TestConformance(t *testing.T) {
 	for _, transport := range []string{"stream", "unary"} {
 		for _, c := range cases {
 			c.transport, c.virtual = transport, !c.signals
+			if !c.virtual && !fullTier {
+				continue
+			}
 			t.Run(transport+"/"+c.name, func(t *testing.T) {
 				if c.virtual {
 					synctest.Test(t, func(t *testing.T) { c.run(t, c.startInProcess) })

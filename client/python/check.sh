@@ -27,7 +27,7 @@ suite() {
 	(cd ../conformance && "$tools/conformance" -test.timeout 10m -test.parallel 6 -program "$*" -without "$without") >"$tools/$name.log" 2>&1 || { cat "$tools/$name.log"; return 1; }
 	echo "conformance, $name: PASS"
 }
-(cd ../.. && ${GO:-go} test -c -o "$tools/conformance" ./client/conformance)
+(cd ../.. && ${GO:-go} test -tags full -c -o "$tools/conformance" ./client/conformance)
 PYTHONPATH="$PWD/src" /usr/bin/python3 -m pytest -q -p no:cacheprovider -p distlock.testing -k 'original or redis or asyncio or secure' tests &
 debian=$!
 trap wait EXIT

@@ -15,7 +15,7 @@ npm pack --silent --pack-destination build
 awk '/^```/ { file = $0 == "```ts" ? "build/examples/" ++n ".mts" : ""; next } file { print >file }' ../../docs/typescript.md
 node_modules/.bin/tsc -p test
 node_modules/.bin/eslint --cache --cache-location "$tools/eslint-cache" .
-(cd ../.. && ${GO:-go} test -vet=off -c -o "$tools/conformance" ./client/conformance)
+(cd ../.. && ${GO:-go} test -tags full -vet=off -c -o "$tools/conformance" ./client/conformance)
 
 node --test --test-timeout=600000 --test-reporter=spec --test-concurrency=2 build/out/test/*.test.mjs
 program="node $PWD/build/out/test/program.mjs"

@@ -10,6 +10,8 @@
 //
 // A command returns an error, which run prints as one line and maps to an exit code. Notices
 // and the server's log go through a queue, and are dropped while standard error is blocked.
+//
+// `make test-cli` runs all tests of the commands, including the scripts in testdata.
 package main
 
 import (

@@ -1,10 +1,11 @@
+//go:build full
+
 package main
 
 import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -31,11 +32,6 @@ import (
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
-
-func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "8") // scripts mostly wait, but too many at once delay their renewals; -parallel overrides it
-	testscript.Main(m, map[string]func(){"distlock": main})
-}
 
 // TestScripts runs testdata/*.txt. Each script runs the real command against its own server at
 // $DISTLOCK_ENDPOINTS.

@@ -7,6 +7,8 @@
 // The package has no request logic, and leaves limits and authorization to transport. It owns
 // startup and shutdown, joining a cluster, health and metrics, and reloading the certificates,
 // the policy and the tokens. Without TLS and a policy, anyone who can connect can do everything.
+//
+// `make test-server` also tests it as a real process, and under faults.
 package server
 
 import (

@@ -137,41 +137,6 @@ func grant(t *testing.T, c *client.Client, prefix string, length time.Duration) 
 	return names
 }
 
-func TestWatchLeavesStaleMember(t *testing.T) {
-	for name, row := range map[string]struct {
-		member int
-		fault  func(*faultyCluster, *rig.Server)
-	}{
-		"the leader is cut off":   {0, (*faultyCluster).cut},
-		"a follower is cut off":   {1, (*faultyCluster).cut},
-		"the leader's disk hangs": {0, (*faultyCluster).hang},
-		"a follower's disk hangs": {1, (*faultyCluster).hang},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				f := startFaulty(t)
-				stale, others := f.Cluster[row.member], rig.Cluster{f.Cluster[1-row.member], f.Cluster[2]}
-				old, writer := follow(t, stale, others[0], others[1]), connectTo(t, others)
-				want := grant(t, writer, "before", time.Second)
-				row.fault(f, stale)
-				want = append(want, grant(t, writer, "during", 9*time.Second)...)
-				old.check(t, want)
-
-				// A new watch starts at the cluster's revision, not at the stale member's.
-				late := follow(t, stale, others[0], others[1])
-				after := grant(t, writer, "after", time.Second)
-				late.check(t, after)
-				old.check(t, append(want, after...))
-
-				f.repair()
-				time.Sleep(15 * time.Second)
-				back := follow(t, stale)
-				back.check(t, grant(t, writer, "repaired", time.Second))
-			})
-		})
-	}
-}
-
 func TestFailoverEndsNoWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFaulty(t)

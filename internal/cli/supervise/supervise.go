@@ -42,6 +42,8 @@
 //
 // The helper processes re-execute the current program. Any program that imports this package can
 // therefore run as a helper, in which case it never reaches main.
+//
+// `make test-cli` also tests it through distlock run.
 package supervise
 
 import (

@@ -15,6 +15,8 @@
 // descriptors, so a new unary method needs no code here. grpc-gateway would provide
 // only that routing, and its header forwarding and method overrides would have to be
 // disabled.
+//
+// Most of its tests need a whole server, and `make test-api` runs them.
 package gateway
 
 import (

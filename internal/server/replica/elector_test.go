@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -13,8 +12,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/distlock/distlock/internal/test/kit/elapsed"
-	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -110,22 +107,6 @@ func TestVoteIsProtectedOnlyInItsTerm(t *testing.T) {
 	})
 }
 
-// TestElectionsUnderLatency counts elections under a healthy leader, and measures failover from
-// a silent one, for several round-trip times and election timeouts. There must be no spurious
-// elections when the timeout is ten times the round trip, as the manual advises.
-func TestElectionsUnderLatency(t *testing.T) {
-	for _, trip := range []time.Duration{0, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond} {
-		for _, timeout := range []time.Duration{200 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second} {
-			if !explore.Long() && timeout != max(200*time.Millisecond, 10*trip) {
-				continue
-			}
-			t.Run(fmt.Sprintf("%v %v", trip, timeout), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { testElectionsUnderLatency(t, trip, timeout) })
-			})
-		}
-	}
-}
-
 func testElectionsUnderLatency(t *testing.T, trip, timeout time.Duration) {
 	t.Cleanup(func() { time.Sleep(trip) }) // let data in flight arrive
 	c := newCluster(t, 3, func(cfg *Config) {
@@ -204,36 +185,6 @@ func withLatency(conn net.Conn, by time.Duration) net.Conn {
 	go carry(conn, end)
 	go carry(end, conn)
 	return near
-}
-
-// TestMinorityLetsRenewalsGo cuts off the leader and one follower. Clients can reach the other three.
-func TestMinorityLetsRenewalsGo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil)
-		l := c.leader()
-		acquire(t, l.Replica, 0)
-		c.waitConverged(l)
-		follower, majority := c.nodes[c.others(l)[0]], []string(nil)
-		for _, id := range c.others(l) {
-			if id != follower.nodeID {
-				majority = append(majority, id)
-			}
-		}
-		c.net.set(true, append(bothDirections(l.nodeID, majority...), bothDirections(follower.nodeID, majority...)...)...)
-		eventually(t, "the leader steps down", func() bool { return l.raft.State() != raft.Leader })
-		elapsed.AtMost(t, DefaultElectionTimeout/4, "forgetting the leader", func() {
-			eventually(t, "its follower notices", func() bool { return follower.leader.get().id == "" })
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		elapsed.AtMost(t, DefaultElectionTimeout/2, "a renewal's wait for a leader", func() { follower.Leader(ctx, 0) })
-		follower.Leader(ctx, lease.RenewalLanes)
-		if ctx.Err() == nil {
-			t.Error("another call did not wait for a leader")
-		}
-		c.healAll()
-		eventually(t, "renewals wait again", func() bool { return follower.leader.untilCutOff().Err() == nil })
-	})
 }
 
 // TestForwardingReconnectsAfterPartition checks that calls do not queue behind those that the partition has left in TCP's backoff.

@@ -14,6 +14,8 @@
 //
 // The package does not defend against a member that lies, or against an operator who keeps two
 // histories of one cluster running where they cannot reach each other.
+//
+// `make test-server` adds its slow tests of disks and elections, and tests it in whole servers.
 package replica
 
 import (

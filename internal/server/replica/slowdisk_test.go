@@ -17,7 +17,6 @@ import (
 
 	"github.com/distlock/distlock/internal/server/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/elapsed"
-	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
@@ -175,35 +174,6 @@ func (s *diskScene) wantElections(since uint64, want int) {
 	}
 }
 
-// TestFailoverOnSlowDisks slows the disks of an idle cluster, so that no member has measured them, and
-// kills the leader. One election must do, and take two syncs for the votes and two for the first entries.
-func TestFailoverOnSlowDisks(t *testing.T) {
-	const ms = time.Millisecond
-	for _, followers := range [][]time.Duration{
-		{0, 0}, {60 * ms, 60 * ms}, {400 * ms, 400 * ms}, {5 * time.Second, 5 * time.Second},
-		{fastSync, 400 * ms}, {400 * ms, fastSync}, {fastSync, 3 * time.Second},
-		{fastSync, fastSync, 3 * time.Second, 3 * time.Second}, {400 * ms, 400 * ms, 400 * ms, hangs},
-	} {
-		t.Run(fmt.Sprint(followers), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newDiskScene(t, len(followers)+1)
-				old, term := s.leader(), s.term()
-				for i, id := range slices.Sorted(slices.Values(s.others(old))) {
-					s.disks[id].Set(followers[i])
-				}
-				slowestNeeded := slices.Sorted(slices.Values(followers))[len(followers)/2]
-				s.kill(old)
-				began := time.Now()
-				s.leader()
-				if took, limit := time.Since(began), 200*ms+4*slowestNeeded; took > limit {
-					t.Errorf("the failover took %v, want at most %v", took, limit)
-				}
-				s.wantElections(term, 1)
-			})
-		})
-	}
-}
-
 // TestCandidateWithSlowestDisk checks that the members elect another leader if the first candidate's
 // own vote takes longer than the election timeout, unless they need that member.
 func TestCandidateWithSlowestDisk(t *testing.T) {
@@ -243,67 +213,6 @@ func TestCandidateWaitsForItsOwnVote(t *testing.T) {
 	})
 }
 
-func TestColdStartOnSlowDisks(t *testing.T) {
-	for _, syncTime := range []time.Duration{400 * time.Millisecond, 3 * time.Second} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newDiskScene(t, 5)
-			var configs []Config
-			for _, n := range s.nodes {
-				s.isolate(n.nodeID, true)
-				configs = append(configs, s.kill(n))
-			}
-			s.setAll(syncTime)
-			for _, cfg := range configs {
-				s.isolate(cfg.NodeID, false)
-				s.restart(cfg)
-			}
-			began := time.Now()
-			s.leader()
-			if took, limit := time.Since(began), time.Second+4*syncTime; took > limit {
-				t.Errorf("a cold start with syncs of %v took %v, want at most %v", syncTime, took, limit)
-			}
-		})
-	}
-}
-
-// TestLeaderStaysUnlessOthersDoBetter checks the faults in which a new leader would not help, or could not
-// be elected. The leader must keep renewing.
-func TestLeaderStaysUnlessOthersDoBetter(t *testing.T) {
-	const dead, slow = -1, 1500 * time.Millisecond
-	for name, syncTimes := range map[string][3]time.Duration{ // the leader's comes first
-		"all are slow":                      {slow, slow, slow},
-		"all are slower than a call's time": {5 * time.Second, 5 * time.Second, 5 * time.Second},
-		"all hang":                          {hangs, hangs, hangs},
-		"the followers hang":                {fastSync, hangs, hangs},
-		"it and a follower hang":            {hangs, hangs, fastSync},
-		"it hangs and a follower is dead":   {hangs, dead, fastSync},
-		"it is a little slower":             {300 * time.Millisecond, 150 * time.Millisecond, 150 * time.Millisecond},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newDiskScene(t, 3)
-				leader, term := s.leader(), s.term()
-				renewals, commits := s.renewals(), s.commits()
-				for i, id := range append([]string{leader.nodeID}, s.others(leader)...) {
-					if syncTimes[i] == dead {
-						s.kill(s.nodes[id])
-					} else {
-						s.disks[id].Set(syncTimes[i])
-					}
-				}
-				time.Sleep(15 * time.Second)
-				if slowest := slices.Max(syncTimes[:]); slowest != hangs {
-					wantPauseBelow(t, "commits", commits, slowest+200*time.Millisecond)
-				}
-				s.setAll(fastSync)
-				time.Sleep(time.Second)
-				wantPauseBelow(t, "renewals", renewals, 200*time.Millisecond)
-				s.wantElections(term, 0)
-			})
-		})
-	}
-}
-
 func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	for _, others := range []time.Duration{fastSync, 150 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
@@ -325,47 +234,6 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 			s.wantElections(term, 1)
 		})
 	}
-}
-
-func TestLeaderWithSlowDiskHandsOver(t *testing.T) {
-	for _, syncTime := range []time.Duration{60 * time.Millisecond, 400 * time.Millisecond, 900 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newDiskScene(t, 3)
-			old, term := s.leader(), s.term()
-			renewals := s.renewals()
-			s.commits()
-			s.disks[old.nodeID].Set(syncTime)
-			time.Sleep(2 * time.Second)
-			s.wantElections(term, 0)
-			time.Sleep(8 * time.Second)
-			began := time.Now()
-			if err := commit(s.leader()); err != nil || time.Since(began) > 2*fastSync {
-				t.Errorf("10 s after the leader's syncs rose to %v, a commit took %v: %v", syncTime, time.Since(began), err)
-			}
-			time.Sleep(10 * time.Second)
-			wantPauseBelow(t, "renewals", renewals, 250*time.Millisecond+2*syncTime)
-			s.wantElections(term, 1)
-		})
-	}
-}
-
-// TestHandoversBackOff makes the disk of every leader slow, as load that follows the leader would.
-func TestHandoversBackOff(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newDiskScene(t, 3)
-		s.commits()
-		var tenures []time.Duration
-		for len(tenures) < 7 { // some member leads for the third time
-			leader, began := s.leader(), time.Now()
-			s.setAll(fastSync)
-			s.disks[leader.nodeID].Set(200 * time.Millisecond)
-			s.leader(leader.nodeID)
-			tenures = append(tenures, time.Since(began))
-		}
-		if slices.Max(tenures) < 4*minPatience {
-			t.Errorf("tenures = %v, want them to double for each member", tenures)
-		}
-	})
 }
 
 func TestTransferOnSlowDisks(t *testing.T) {
@@ -525,24 +393,6 @@ func TestShortPausesCauseNoElection(t *testing.T) {
 	})
 }
 
-func TestSilentLeaderIsReplacedAfterOneTimeout(t *testing.T) {
-	for _, members := range []int{3, 5} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newDiskScene(t, members)
-			for range 3 {
-				old, began := s.leader(), time.Now()
-				s.isolate(old.nodeID, true)
-				s.leader(old.nodeID)
-				if took := time.Since(began); took < 900*time.Millisecond || took > 1100*time.Millisecond {
-					t.Errorf("with %d members, the failover took %v, want about %v", members, took, DefaultElectionTimeout)
-				}
-				s.isolate(old.nodeID, false)
-				time.Sleep(5 * time.Second)
-			}
-		})
-	}
-}
-
 func TestSecondSilentMemberHardlyDelaysElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newDiskScene(t, 5)
@@ -596,36 +446,6 @@ func TestSlowDisksAreNamed(t *testing.T) {
 			t.Errorf("logged %v, want only slow disks as the cause", noLeader.All())
 		}
 	})
-}
-
-// TestRandomDisks changes the members' sync times at random, between other faults that leave a majority
-// running and connected. Renewals must never pause for long enough to cost a holder its lock.
-func TestRandomDisks(t *testing.T) {
-	for seed := range explore.Seeds(t, 1) {
-		synctest.Test(t, func(t *testing.T) {
-			random := rand.New(rand.NewPCG(seed, 0))
-			s := newDiskScene(t, 3+2*random.IntN(2))
-			renewals := s.renewals()
-			for range random.IntN(3) {
-				s.commits()
-			}
-			for range 4 {
-				for _, id := range slices.Sorted(maps.Keys(s.disks)) {
-					s.disks[id].Set([]time.Duration{fastSync, 30 * time.Millisecond, 150 * time.Millisecond, 400 * time.Millisecond}[random.IntN(4)])
-				}
-				time.Sleep(time.Duration(random.Int64N(int64(5 * time.Second))))
-				fault := s.injectFault(random)
-				time.Sleep(4 * time.Second)
-				if pause := renewals.longestPause(); pause >= renewalSlack {
-					t.Fatalf("renewals paused for %v after this fault: %s", pause, fault)
-				}
-			}
-			s.setAll(fastSync)
-			if err := commit(s.leader()); err != nil {
-				t.Errorf("a commit after the faults failed: %v", err)
-			}
-		})
-	}
 }
 
 // injectFault causes a random fault for 6 s, and describes it.

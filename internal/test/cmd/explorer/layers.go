@@ -14,7 +14,7 @@ type layer struct {
 }
 
 func test(name string, share int, minTime time.Duration, pkg, pattern string) layer {
-	return layer{name, share, minTime, "go test ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
+	return layer{name, share, minTime, "go test -tags full ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
 }
 
 // delayedResponses returns the layer that delays single responses to a client in another language.
@@ -88,7 +88,7 @@ func fuzzers() (list []layer) {
 		"transport FuzzAcquireRequest", "transport FuzzRequests",
 	} {
 		pkg, name, _ := strings.Cut(f, " ")
-		list = append(list, layer{"fuzz " + name, 1, 10 * time.Second, "go test ./" + pkg + " -run '^$' -fuzz '^" + name + "$' -fuzztime $TIME"})
+		list = append(list, layer{"fuzz " + name, 1, 10 * time.Second, "go test -tags full ./" + pkg + " -run '^$' -fuzz '^" + name + "$' -fuzztime $TIME"})
 	}
 	return list
 }

@@ -12,7 +12,7 @@ import (
 var (
 	fuzz      = regexp.MustCompile(`(?m)^func (Fuzz\w+)\(`)
 	testFunc  = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
-	inCommand = regexp.MustCompile(`^go test \./(\S+) -(?:run|fuzz) '\^\(?([\w|]+)\)?\$'`)
+	inCommand = regexp.MustCompile(`^go test -tags full \./(\S+) -(?:run|fuzz) '\^\(?([\w|]+)\)?\$'`)
 	onlyFuzz  = regexp.MustCompile(`-run '\^\$' `)
 )
 

@@ -173,7 +173,7 @@ func (m mutant) test(ctx context.Context) (verdict string, err error) {
 	}
 	// A timeout counts as catching the bug, since a bug may make a test hang. Every layer must
 	// therefore pass well within this limit, or it would appear to catch everything.
-	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-count=1", "-failfast", "-timeout", "5m"}, layers[m.layer]...)...)
+	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-tags=full", "-vet=off", "-count=1", "-failfast", "-timeout", "5m"}, layers[m.layer]...)...)
 	// The overlay also applies to what tests build themselves.
 	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

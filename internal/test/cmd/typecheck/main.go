@@ -31,9 +31,10 @@ func check(system string) error {
 		return err
 	}
 	list, err := packages.Load(&packages.Config{
-		Mode:  packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes,
-		Env:   append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"),
-		Tests: true,
+		Mode:       packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedTypes,
+		Env:        append(os.Environ(), "GOOS="+system, "CGO_ENABLED=0"),
+		Tests:      true,
+		BuildFlags: []string{"-tags=full,lint"},
 		ParseFile: func(files *token.FileSet, name string, source []byte) (*ast.File, error) {
 			file, err := parser.ParseFile(files, name, source, parser.ParseComments|parser.SkipObjectResolution)
 			if err == nil && !strings.HasPrefix(name, root+string(filepath.Separator)) {

@@ -59,7 +59,7 @@ func Seeds(t testing.TB, smallest int) iter.Seq[uint64] {
 // Command returns the command that replays a seed of the test. It repeats the test's own flags.
 func Command(t testing.TB, seed uint64) string {
 	test, _, _ := strings.Cut(t.Name(), "/")
-	command := fmt.Sprintf("go test ./%s -run '^%s$' -count=1 -timeout 0 -args -seed %d", packageDir(), test, seed)
+	command := fmt.Sprintf("go test -tags full ./%s -run '^%s$' -count=1 -timeout 0 -args -seed %d", packageDir(), test, seed)
 	flag.Visit(func(f *flag.Flag) {
 		ofLibrary := strings.Contains(f.Name, ".") // such as test.v or rapid.seed
 		if !ofLibrary && f.Name != "explore" && f.Name != "seed" {

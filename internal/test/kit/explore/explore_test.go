@@ -37,7 +37,7 @@ func TestBudgetIsSpentOnRandomSeeds(t *testing.T) {
 
 func TestSeedCanBeReplayed(t *testing.T) {
 	command := Command(t, 42)
-	if want := "go test ./internal/test/kit/explore -run '^TestSeedCanBeReplayed$' -count=1 -timeout 0 -args -seed 42"; command != want {
+	if want := "go test -tags full ./internal/test/kit/explore -run '^TestSeedCanBeReplayed$' -count=1 -timeout 0 -args -seed 42"; command != want {
 		t.Errorf("%q, want %q", command, want)
 	}
 	set(t, only, 42)

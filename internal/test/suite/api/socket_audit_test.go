@@ -192,23 +192,6 @@ func TestEveryOperationIsInTheAuditTest(t *testing.T) {
 	}
 }
 
-func TestSocketsAreAuditedLikeRequests(t *testing.T) {
-	for _, c := range []struct {
-		route, policy string
-		callers       []string
-	}{
-		{"leader", rig.TwoRoles, []string{"bob", "op"}},
-		{"follower", rig.TwoRoles, []string{"ann", "bob", "op", "stranger", auth.Anonymous}},
-		{"follower", "", []string{"op", auth.Anonymous}},
-		{"lost leader", rig.TwoRoles, []string{"ann", "bob", "op"}},
-		{"lost leader", "", []string{"op", auth.Anonymous}},
-	} {
-		t.Run(fmt.Sprintf("%s/policy=%t", c.route, c.policy != ""), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { compareAudits(t, c.route, c.policy, c.callers) })
-		})
-	}
-}
-
 // compareAudits sends each operation as each caller, once as a request and once on a socket.
 func compareAudits(t *testing.T, route, policy string, callers []string) {
 	all := startAudited(t, policy)

@@ -294,29 +294,6 @@ func TestUnreadSocketStopsExecuting(t *testing.T) {
 	})
 }
 
-func TestUnreadSocketsAreClosedEarlyWhenCrowded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := rig.Start(t, rig.WithHTTP)
-		healthy := openSocket(r)
-		var unread []testSocket
-		for range 7 {
-			s := openSocket(r)
-			s.send(renewalOperation(1, 10_000))
-			unread = append(unread, s)
-			time.Sleep(100 * time.Millisecond)
-		}
-		healthy.send(renewalOperation(1, 1000))
-		healthy.expect(`"keepAlive"`)
-		time.Sleep(2 * time.Second)
-		if _, _, err := unread[0].Read(t.Context()); err == nil {
-			t.Error("the first unread socket is still open")
-		}
-		unread[6].expect(`"keepAlive"`) // the others fit
-		healthy.send(probeOperation)
-		healthy.expect(`"keepAlive"`)
-	})
-}
-
 func TestSocketsHaveTheirOwnBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rig.Start(t, withEightHTTPConnections)

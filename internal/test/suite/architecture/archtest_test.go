@@ -176,7 +176,7 @@ type pkg struct {
 // build, and leaves those errors to the compiler.
 func listPackages(t *testing.T, flags ...string) []pkg {
 	t.Helper()
-	args := append([]string{"list", "-e", "-json=ImportPath,Imports,TestImports,XTestImports"}, flags...)
+	args := append([]string{"list", "-e", "-tags=full", "-json=ImportPath,Imports,TestImports,XTestImports"}, flags...)
 	cmd := exec.Command("go", append(args, module+"/...")...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

@@ -50,7 +50,7 @@ type oldClient struct{ language, program, flags string }
 func TestClientsOfReleases(t *testing.T) {
 	t.Parallel() // its clients wait most of the time
 	suite := filepath.Join(t.TempDir(), "suite")
-	run(t, ".", "go", "test", "-c", "-o", suite, root+"/client/conformance")
+	run(t, ".", "go", "test", "-tags", "full", "-c", "-o", suite, root+"/client/conformance")
 	conform := func(t *testing.T, c oldClient, scenariosOf string, skips map[string]string) {
 		t.Parallel()
 		args := append(strings.Fields(c.flags), "-test.run", "^TestConformance$", "-test.parallel", "6", "-program", c.program)

@@ -1,7 +1,9 @@
-//go:build linux
+//go:build full && linux
 
 // Package e2e tests the real binary the way users run it: clusters, TLS, the MCP server and the
 // original protocol. Each test scripts one scenario, and asserts order and outcome, never durations.
+//
+// Run it with `make test-server`, which sets the build tag full.
 package e2e
 
 import (

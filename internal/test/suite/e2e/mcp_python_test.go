@@ -1,4 +1,4 @@
-//go:build mcp && linux
+//go:build full && mcp && linux
 
 package e2e
 

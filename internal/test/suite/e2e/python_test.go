@@ -1,4 +1,4 @@
-//go:build original && linux
+//go:build full && original && linux
 
 package e2e
 

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -489,7 +489,7 @@ func runAttack(t *testing.T, srv *process.Server, kind attackKind, span time.Dur
 // client must keep half its throughput (a tenth if the attack saturates the server), and the
 // server's memory must stay bounded.
 //
-// Each kind of attack is one seed. A plain `go test` runs only the first and does not check the
+// Each kind of attack is one seed. A run without -explore runs only the first and does not check the
 // measurements. The test is not parallel because it measures throughput.
 func TestAttacks(t *testing.T) {
 	seeds, span := 1, time.Duration(0)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -16,7 +16,7 @@ import (
 
 // TestMixedBuilds upgrades a single server, or upgrades and downgrades three members in random
 // order. The seed selects the release. Meanwhile clients of both builds compete for a lock, and new clients
-// compete for permits, which the first build does not support. A plain `go test` uses only the current build.
+// compete for permits, which the first build does not support. A run without -explore uses only the current build.
 func TestMixedBuilds(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		old, oldRival := "", ""

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -62,7 +62,7 @@ func injectSpec(rng *rand.Rand, at []sysCall, fault string) string {
 // and at the calls that install a snapshot and remove the previous one. After every restart it
 // checks everything that was acknowledged, and retries requests with an unknown outcome by request
 // ID. After a failed write or sync (EIO, ENOSPC), the server must exit without acknowledging
-// anything else. A plain `go test` kills the server once at a write and once during startup.
+// anything else. A run without -explore kills the server once at a write and once during startup.
 //
 // The test does not use runExploration, because its clients must pause during each restart so
 // that the checker can read the state before anything changes it.

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -26,7 +26,7 @@ import (
 //   - linearizability: the responses match those of a single lock service in some order.
 //   - successors: a lock passes from its holder only to the client that replaces it.
 //
-// A plain `go test` kills the leader of three members once. The seed determines the faults but not
+// A run without -explore kills the leader of three members once. The seed determines the faults but not
 // their timing.
 func TestFaults(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -20,7 +20,7 @@ import (
 // TestFiveMembers runs the workloads and faults of TestFaults against five members. It adds ring
 // and bridge partitions, during which the cluster must grant locks and members are replaced.
 //
-// A plain `go test` replaces one member during one ring partition.
+// A run without -explore replaces one member during one ring partition.
 func TestFiveMembers(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		g := process.NewGroupOf(t, 5, process.NewPartitions(t), "--run-async", "--snapshot-mib", "1", "--election-timeout", "500ms")

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -29,7 +29,7 @@ import (
 // each fault, every member's lock history must match an independent record, except where it reports
 // a gap. Only a snapshot, a full disk or a restore may cause a gap, and only for its own duration.
 //
-// A plain `go test` injects a few faults once each. Filling a disk needs `make explore` and root.
+// A run without -explore injects a few faults once each. Filling a disk needs `make explore` and root.
 func TestHistoryMatchesOracle(t *testing.T) {
 	runSeeds(t, 1, func(t *testing.T, seed uint64) {
 		h := newHistorian(t, seed)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -22,7 +22,7 @@ const holderTTL = 10 * time.Second
 // running and connected, and that grants resume after each fault. The servers have default flags. Every
 // fourth seed has five members, and every third has no load between the faults.
 //
-// The outcome depends on real time, so a plain `go test` runs nothing.
+// The outcome depends on real time, so a run without -explore runs nothing.
 func TestHoldersKeepTheirLocks(t *testing.T) {
 	if !explore.Long() {
 		return

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 // Package faults tests real servers under faults and hostile clients. Some tests script a single
 // fault. An exploration (exploration_test.go) instead combines workloads with faults:
@@ -9,6 +9,8 @@
 //
 // Tests assert order and outcome, never durations. Power failures cannot be tested here and are
 // simulated elsewhere.
+//
+// Run it with `make test-server`, which sets the build tag full.
 package faults
 
 import (

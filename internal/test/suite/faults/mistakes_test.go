@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -28,7 +28,7 @@ import (
 // members are killed, stopped, partitioned and restarted, and clients acquire locks.
 //
 // No token may be granted twice, no acknowledged grant may be lost unless the operator ran
-// recover, and all members must end up with the same state. A plain `go test` makes one mistake.
+// recover, and all members must end up with the same state. A run without -explore makes one mistake.
 func TestMistakes(t *testing.T) {
 	runExploration(t, func(t *testing.T, x *exploration) {
 		o := newOperator(t, x.rng)

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package faults
 
@@ -22,7 +22,7 @@ import (
 
 // TestRestores restores a backup, or recovers one member's data, while clients hold locks that may
 // be newer than that data and cannot reach the new cluster. The new cluster must not grant a lock
-// that another client still relies on. A plain `go test` does not wait out the grace period.
+// that another client still relies on. A run without -explore does not wait out the grace period.
 func TestRestores(t *testing.T) {
 	runExploration(t, runRestore)
 }

@@ -1,4 +1,4 @@
-//go:build upgrade && linux
+//go:build full && upgrade && linux
 
 package faults
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +16,6 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
-	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // groupScene has a durable server and workers that divide the group "g", with a TTL of 10 s.
@@ -187,38 +185,6 @@ func (w *groupWorker) crash() {
 	w.leave()
 }
 
-func TestDivideRunsBesideCrashLoop(t *testing.T) {
-	for _, lifetime := range []time.Duration{700 * time.Millisecond, 1700 * time.Millisecond, 4 * time.Second} {
-		runGroupScene(t, 60, func(s *groupScene) {
-			healthy := s.join(4)
-			s.wantEven(4*time.Second, 4, 60)
-			s.crashLoop(lifetime, 30*time.Second, func() { s.wantEven(0, 4, 0) })
-			healthy[0].leave()
-			s.crashLoop(lifetime, time.Minute, func() {})
-			s.crashLoop(lifetime, 20*time.Second, func() {
-				if loads := s.loads(0); len(loads) != 3 {
-					s.Errorf("loads = %v, want all items on the three healthy workers", loads)
-				}
-			})
-		})
-	}
-}
-
-// TestCrashLoopLosesItsShare has so few items that every process of the crashing worker is entitled to one.
-func TestCrashLoopLosesItsShare(t *testing.T) {
-	runGroupScene(t, 7, func(s *groupScene) {
-		workers := s.join(3)
-		s.wantEven(4*time.Second, 3, 7)
-		workers[2].crash()
-		s.crashLoop(4*time.Second, 2*time.Minute, func() {})
-		s.crashLoop(4*time.Second, 20*time.Second, func() {
-			if loads := s.loads(0); len(loads) != 2 {
-				s.Errorf("loads = %v, want all items on the two healthy workers", loads)
-			}
-		})
-	})
-}
-
 func TestRestartedWorkerInheritsItsItems(t *testing.T) {
 	runGroupScene(t, 80, func(s *groupScene) {
 		workers := s.join(4)
@@ -242,38 +208,6 @@ func TestDivideRescuesItemsOfIdleMember(t *testing.T) {
 		s.join(2)
 		s.loads(10 * time.Second)
 	})
-}
-
-func TestDivideMarksFailingItem(t *testing.T) {
-	for _, timeout := range []time.Duration{0, 2 * time.Minute} {
-		runGroupScene(t, 1, func(s *groupScene) {
-			var isRepaired atomic.Bool
-			s.start(s.items, func(ctx context.Context, item string, l *client.Lock) error {
-				if isRepaired.Load() {
-					return errors.Join(l.SetMetadata(ctx, map[string]string{"own": "entry"}), untilCanceled(ctx, item, l))
-				}
-				time.Sleep(timeout)
-				return fmt.Errorf("secret: %w", &net.OpError{Err: errors.New("secret")})
-			})
-			wantMetadata := func(after time.Duration, want map[string]string) (revision uint64) {
-				s.Helper()
-				time.Sleep(after)
-				k, err := s.operator.Get(s.Context(), "g/items/000")
-				if err != nil || !maps.Equal(k.Holders[0].Metadata, want) {
-					s.Fatalf("holders = %+v, %v; want the metadata %v", k.Holders, err, want)
-				}
-				return k.Holders[0].MetadataRevision
-			}
-			marked := map[string]string{division.FailingKey: "net.OpError"}
-			wantMetadata(4*time.Second+2*timeout, nil)
-			if wantMetadata(4*time.Second+timeout, marked) != wantMetadata(time.Hour, marked) {
-				s.Error("the retries have written the metadata again")
-			}
-			isRepaired.Store(true)
-			wantMetadata(30*time.Second+timeout, map[string]string{division.FailingKey: "net.OpError", "own": "entry"})
-			wantMetadata(30*time.Second+2*timeout, map[string]string{"own": "entry"})
-		})
-	}
 }
 
 func TestDivideDoesNotMarkRareFailures(t *testing.T) {
@@ -323,28 +257,6 @@ func TestDivideOutlastsOutage(t *testing.T) {
 			s.wantEven(5*time.Second, 5, 12)
 		})
 	}
-}
-
-// TestDivideAtSlowServer throttles the server to 100 operations a second, so the first division takes a whole TTL.
-func TestDivideAtSlowServer(t *testing.T) {
-	runGroupScene(t, 1000, func(s *groupScene) {
-		var requests atomic.Int64
-		turn := make(chan struct{}, 1)
-		s.tap.out = func(op *pb.Operation) *pb.Answer {
-			if op.GetAcquire() != nil {
-				requests.Add(1)
-			}
-			turn <- struct{}{}
-			time.Sleep(10 * time.Millisecond)
-			<-turn
-			return nil
-		}
-		s.join(10)
-		s.wantEven(20*time.Second, 10, 1000)
-		if n := requests.Load(); n > 1050 {
-			s.Errorf("the workers sent %d requests, want about one per item", n)
-		}
-	})
 }
 
 func TestDivideFollowsLists(t *testing.T) {

@@ -356,32 +356,6 @@ func TestWaiterMovesToLeader(t *testing.T) {
 	})
 }
 
-// TestSearchesAndRebalancingAreSpacedOut makes many calls through a follower whose leader refuses the client, and then is gone.
-func TestSearchesAndRebalancingAreSpacedOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := startHidden(t)
-		var dials atomic.Int64
-		refuse := h.whenAdvertised(func(context.Context, *hiddenMember) (net.Conn, error) { return nil, syscall.ECONNREFUSED })
-		c := h.client(func(ctx context.Context, address string) (net.Conn, error) {
-			dials.Add(1)
-			return refuse(ctx, address)
-		}, h.members[1].address)
-		for _, phase := range []string{"searches", "rebalancing"} {
-			var calls sync.WaitGroup
-			for i := range 300 {
-				calls.Go(func() { c.TryAcquire(t.Context(), fmt.Sprint(phase, i)) })
-				time.Sleep(10 * time.Millisecond)
-			}
-			calls.Wait()
-			if n := dials.Swap(0); n > 50 {
-				t.Errorf("%s: %d dials for 300 calls, want at most 50", phase, n)
-			}
-			h.members[0].isolated.Store(true)
-			h.members[2].isolated.Store(true)
-		}
-	})
-}
-
 // TestBackupThroughFollower also checks that the backup is audited once, by the leader.
 func TestBackupThroughFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

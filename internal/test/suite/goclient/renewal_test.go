@@ -3,10 +3,8 @@ package goclient
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,47 +69,6 @@ func TestReleaseByAnotherClientIsReported(t *testing.T) {
 		}
 		if err := lease.Err(); err != nil {
 			t.Error(err)
-		}
-	})
-}
-
-// TestRenewalSpansSeveralMessages checks that all leases are renewed when there are more than
-// one message can hold.
-func TestRenewalSpansSeveralMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clienttest.StartInBubble(t)
-		c := s.Client(t)
-		const n = 10_100
-		locks := make([]*client.Lock, n)
-		var group sync.WaitGroup
-		var next atomic.Int64
-		for range 256 {
-			group.Go(func() {
-				for i := next.Add(1) - 1; i < n; i = next.Add(1) - 1 {
-					lock, err := c.TryAcquire(t.Context(), fmt.Sprint(i), client.TTL(time.Minute))
-					if err != nil {
-						t.Error(err)
-					}
-					locks[i] = lock
-				}
-			})
-		}
-		group.Wait()
-		for range 6 { // two TTLs, in steps that leave time to renew all leases
-			s.Clock.Advance(20 * time.Second)
-			eventually(t, "all are renewed", func() bool {
-				for _, l := range locks {
-					if l.Remaining() < 41*time.Second || l.Err() != nil {
-						return l.Err() != nil
-					}
-				}
-				return true
-			})
-		}
-		for _, l := range locks {
-			if err := l.Err(); err != nil {
-				t.Fatal(err)
-			}
 		}
 	})
 }

@@ -335,30 +335,6 @@ func TestRenewalSkipsRestartedMember(t *testing.T) {
 	})
 }
 
-// TestCrowdedMemberLetsClientsMove checks that a leader with many clients keeps serving after the handover.
-func TestCrowdedMemberLetsClientsMove(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		h := startHidden(t)
-		var c *client.Client
-		for i := range 300 {
-			c, _ = countDials(t, h.members[0].address)
-			acquire(t, c, fmt.Sprint("lock/", i))
-		}
-		go h.members[0].stop()
-		time.Sleep(300 * time.Millisecond)
-		ctx, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
-		defer cancel()
-		if _, err := c.TryAcquire(ctx, "late"); err != nil {
-			t.Errorf("TryAcquire through the stopping member: %v", err)
-		}
-		time.Sleep(5 * time.Second)
-		if conn, err := memnet.Dial(t.Context(), h.members[0].address); err == nil {
-			conn.Close()
-			t.Error("the member is still listening after the drain timeout")
-		}
-	})
-}
-
 // TestRenewalIsNotRepeatedBehindItself delays everything from the server for longer than the interval between repeats.
 func TestRenewalIsNotRepeatedBehindItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

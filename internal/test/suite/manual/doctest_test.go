@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 // Package manual tests the README and the manual. It runs every command in their ```console
 // blocks against real servers, and compares the output with what the page shows. It also compiles
@@ -26,11 +26,12 @@
 //
 // docs/recipes.md needs other tools, so `make recipes` tests it separately; see recipes_test.go.
 //
+// Run the suite with `make test-manual`, which sets the build tag full.
 // The only time limit is `go test -timeout`, whose report names the line that is still running.
 //
 // To replace the output in the pages with the actual output, run:
 //
-//	go test ./internal/test/suite/manual -rewrite
+//	go test -tags full ./internal/test/suite/manual -rewrite
 package manual
 
 import (

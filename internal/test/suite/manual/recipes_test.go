@@ -1,4 +1,4 @@
-//go:build linux && recipes
+//go:build full && linux && recipes
 
 package manual
 

@@ -1,7 +1,7 @@
-//go:build linux
+//go:build full && linux
 
 // Package release tests the scripts that set the version and publish a release. They run in a
-// copy of the versioned files, with stubs for the tools that upload.
+// copy of the versioned files, with stubs for the tools that upload. It needs the build tag full.
 package release
 
 import (

@@ -1,7 +1,9 @@
-//go:build linux
+//go:build full && linux
 
 // Package run tests distlock run, and how other commands handle signals, terminals and blocked
 // output, with real processes. Tests assert order and outcome, never durations.
+//
+// Run it with `make test-cli`, which sets the build tag full.
 package run
 
 import (

@@ -1,4 +1,4 @@
-//go:build linux && large && !portable
+//go:build full && linux && large && !portable
 
 package run
 

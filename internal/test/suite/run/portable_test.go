@@ -1,4 +1,4 @@
-//go:build linux && portable
+//go:build full && linux && portable
 
 package run
 

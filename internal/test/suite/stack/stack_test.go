@@ -8,6 +8,8 @@
 // A seed repeats its choices, and runs on one CPU with fixed request IDs. Raft's timers and Go's select
 // stay random, so a replay can still take another course. A paused member only loses its network,
 // because its goroutines and timers cannot be stopped. Clock rates apply to leases, but not to Raft.
+//
+// The exploration and the survival tables need the build tag full.
 package stack
 
 import (
@@ -15,7 +17,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -24,7 +25,6 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/internal/test/kit/drift"
-	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
@@ -34,28 +34,6 @@ var (
 	keepGoing = flag.Bool("keep-going", false, "report every failing seed, instead of stopping at the first")
 	without   = flag.String("without", "", "skip the kinds of faults in this comma-separated list, to look past a known bug")
 )
-
-func TestOverlappingFaults(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	played, withSnapshot, failed := 0, 0, 0
-	for seed := range explore.Seeds(t, 3) {
-		report, snapshots := play(t, seed)
-		played++
-		withSnapshot += min(snapshots, 1)
-		switch {
-		case report == "":
-		case *keepGoing:
-			failed++
-			fmt.Printf("%sto replay this seed: %s\n\n", report, explore.Command(t, seed))
-		default:
-			t.Error(report)
-		}
-	}
-	t.Logf("%d of %d seeds installed a snapshot", withSnapshot, played)
-	if failed > 0 {
-		t.Errorf("%d seeds failed", failed)
-	}
-}
 
 // ignoreStoppedRaft must be deferred around a bubble. Raft never answers some requests once it has stopped, and
 // only the exit of a process ends the goroutines that wait for them.

@@ -1,0 +1,5 @@
+//go:build full && unix
+
+package conformance
+
+func init() { fullTier = true }
