@@ -15,8 +15,9 @@ func (g *Guard) logBlocking(ctx context.Context) error {
 		var installed bool
 		err := g.db.QueryRowContext(ctx, "SELECT pg_catalog.to_regprocedure($1::text) IS NOT NULL", g.expand(postgresqlSignature)).Scan(&installed)
 		if err == nil && !installed {
-			slog.WarnContext(ctx, fmt.Sprintf("%s, because distlock's functions are not installed; run the output of: distlock fence sql --table '%s'",
-				frozen, g.table))
+			slog.WarnContext(ctx, fmt.Sprintf("%s, because distlock's functions are not installed for the table %s; "+
+				"if they are installed in another schema, give every guard their table, such as distlock.distlock_fence; "+
+				"otherwise run the output of: distlock fence sql --table '%[2]s'", frozen, g.table))
 		}
 		return err
 	case MySQL:

@@ -73,8 +73,12 @@ class BasePostgresGuard:
         yield from _check_table(table, "id", "floor", True)
         rows = yield Query("SELECT pg_catalog.to_regprocedure($1::text) IS NOT NULL", (), (self._signature,))
         if not rows[0][0]:
-            advice = "%s, because distlock's functions are not installed; run the output of: distlock fence sql --table '%s'"
-            logging.getLogger("distlock").warning(advice, FROZEN, table)
+            advice = (
+                "%s, because distlock's functions are not installed for the table %s; "
+                "if they are installed in another schema, give every guard their table, such as distlock.distlock_fence; "
+                "otherwise run the output of: distlock fence sql --table '%s'"
+            )
+            logging.getLogger("distlock").warning(advice, FROZEN, table, table)
 
     def _admit_steps(self, lock: Holder, resources: Sequence[str]) -> Steps[str]:
         """Admits the lock's passes, and returns the admission's number."""
