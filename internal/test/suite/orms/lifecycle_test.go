@@ -10,10 +10,10 @@ import (
 
 // Each migration tool has a project in testdata/programs/projects, whose steps.sh defines these stages as shell functions.
 var laterStages = map[string][]string{
-	"django":  {"next_migration", "test_database"},
-	"alembic": {"next_migration", "test_database"},
-	"prisma":  {"next_migration", "test_database"},
-	"drizzle": {"next_migration", "push", "test_database"},
+	"django":  {"next_migration", "roll_back", "test_database"},
+	"alembic": {"next_migration", "roll_back", "test_database"},
+	"prisma":  {"next_migration", "roll_back", "test_database"},
+	"drizzle": {"next_migration", "roll_back", "push", "test_database"},
 }
 
 const protectPaymentRows = "SELECT distlock.distlock_protect_rows('payments', 'payment/', 'id', exempt_insert => true);\n"

@@ -3,6 +3,20 @@
 #   migrate          applies the pending migrations
 #   first_migration  creates the table payments, and runs fence.sql, which installs the fence and protects the table
 #   next_migration   fills the column amount, and makes it NOT NULL with a generated migration
+#   roll_back        applies to_cents in a migration, and undoes it with from_cents
+
+to_cents='UPDATE payments SET amount = amount * 100'
+from_cents='UPDATE payments SET amount = amount / 100'
+
+expect_cents() { psql -XAtc 'SELECT max(amount) FROM payments' | grep -x 5000; }
+
+# Prints the bypass, followed by a statement.
+with_bypass() {
+	cat <<-END
+		-- SNIPPET bypass
+		$1;
+	END
+}
 
 # Builds a fresh database from the migrations, and writes to it without a pass.
 test_database() {

@@ -18,3 +18,19 @@ next_migration() {
 	generate next ../projects/backfill.sql 'commands auto generated'
 	migrate
 }
+
+roll_back() {
+	cat >migrations/versions/cents.py <<-END
+	from alembic import op
+	revision, down_revision = "cents", "next"
+	def upgrade():
+	    # SNIPPET bypass-alembic
+	    op.execute("$to_cents")
+	def downgrade():
+	    # SNIPPET bypass-alembic
+	    op.execute("$from_cents")
+	END
+	migrate
+	expect_cents
+	alembic downgrade next
+}

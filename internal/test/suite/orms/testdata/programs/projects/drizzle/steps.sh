@@ -27,3 +27,13 @@ push() {
 	kit push --force
 	psql -c 'SELECT discount FROM payments'
 }
+
+roll_back() {
+	with_bypass "$to_cents" >change.sql
+	add_sql cents change.sql
+	migrate
+	expect_cents
+	with_bypass "$from_cents" >change.sql
+	add_sql undo change.sql
+	migrate
+}

@@ -19,3 +19,13 @@ next_migration() {
 	sed -i 's/Int?/Int/' schema.prisma
 	prisma migrate dev --name next --skip-generate
 }
+
+roll_back() {
+	mkdir migrations/8_cents
+	{ echo 'BEGIN;'; with_bypass "$to_cents"; echo 'COMMIT;'; } >migrations/8_cents/migration.sql
+	migrate
+	expect_cents
+	mkdir migrations/9_undo
+	{ echo 'BEGIN;'; with_bypass "$from_cents"; echo 'COMMIT;'; } >migrations/9_undo/migration.sql
+	migrate
+}
