@@ -74,7 +74,9 @@ func recipes(t *testing.T) (commands []string, files []block) {
 				commands = append(commands, b.text...)
 			case b.language == "crontab":
 				for _, line := range b.text {
-					commands = append(commands, strings.SplitN(line, " ", 6)[5])
+					if fields := strings.SplitN(line, " ", 6); len(fields) == 6 { // the orms suite tests the variables, on a secure cluster
+						commands = append(commands, fields[5])
+					}
 				}
 			default:
 				t.Errorf("%s:%d: cannot test an unnamed %q block", page.file, b.line, b.language)

@@ -1,2 +1,2 @@
 #!/bin/sh
-exec work backup
+exec work report
