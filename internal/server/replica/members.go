@@ -313,8 +313,13 @@ func (m *membership) checkQuorum(next []raft.Server, id string) error {
 			missing = append(missing, peer.Name(s.ID))
 		}
 	}
-	return &lease.MemberError{ID: id, Temporary: true, Msg: fmt.Sprintf("only %d of the %d voters after this change are responding and caught up, so no locks could be granted: bring back or remove %s first",
-		len(live), len(next), strings.Join(missing, ", "))}
+	remedy := "bring back or remove %s first"
+	current := voters(m.configuration().Servers)
+	if len(m.live(current, 0)) <= len(current)/2 { // a removal needs a majority too
+		remedy = "bring back %s first, or see distlock cluster recover --help if most members are lost for good"
+	}
+	problem := fmt.Sprintf("only %d of the %d voters after this change are responding and caught up, so no locks could be granted: ", len(live), len(next))
+	return &lease.MemberError{ID: id, Temporary: true, Msg: problem + fmt.Sprintf(remedy, strings.Join(missing, ", "))}
 }
 
 // live returns the state of each server that responds in this node's term and has

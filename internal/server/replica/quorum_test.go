@@ -33,7 +33,7 @@ func TestChangeMustPreserveQuorum(t *testing.T) {
 		c.stop(c.nodes[dead])
 		var refusal *lease.MemberError
 		err := l.RemoveMember(live)
-		if !errors.As(err, &refusal) || refusal.ID != live || !refusal.Temporary || !strings.Contains(err.Error(), "only 1 of the 2 voters") || !strings.Contains(err.Error(), dead) {
+		if !errors.As(err, &refusal) || refusal.ID != live || !refusal.Temporary || !strings.Contains(err.Error(), "only 1 of the 2 voters") || !strings.Contains(err.Error(), "or remove "+dead) {
 			t.Fatalf("a live voter was removed while another was down: %v", err)
 		}
 		acquire(t, l.Replica, 1)
@@ -48,6 +48,23 @@ func TestChangeMustPreserveQuorum(t *testing.T) {
 		}
 		acquire(t, l.Replica, 2)
 		c.waitConverged(l)
+	})
+}
+
+// TestRefusalWithoutMajorityAdvisesNoRemoval checks the advice of a leader that has not yet noticed that it has lost its majority.
+func TestRefusalWithoutMajorityAdvisesNoRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		acquire(t, l.Replica, 0)
+		ids := c.others(l)
+		for _, id := range ids {
+			c.stop(c.nodes[id])
+		}
+		want := "bring back " + ids[1] + " first, or see distlock cluster recover"
+		if err := l.RemoveMember(ids[0]); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("RemoveMember = %v, want a refusal with %q", err, want)
+		}
 	})
 }
 
