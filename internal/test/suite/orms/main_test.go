@@ -3,6 +3,7 @@
 //	make orms
 //
 // The page's code blocks have names. Each replaces the line "SNIPPET name" of a program in testdata/programs.
+// TestReaderFollowsTheLinks also follows the pages that lead to this one, and needs Prometheus.
 package orms
 
 import (

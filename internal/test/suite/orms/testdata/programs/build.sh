@@ -20,3 +20,4 @@ PRISMA_SCHEMA_ENGINE_BINARY=/bin/false CHECKPOINT_DISABLE=1 node "$tools/node_mo
 mkdir -p sources
 cp -R "$repository/client/java/core/src/main/java/io" sources
 javac -d classes -cp "$tools/jars/*" -sourcepath sources Spring.java
+cp "$repository"/fence/sqlfence/postgresql_*.sql classes/io/github/distlock

@@ -4,7 +4,7 @@ first_migration() {
 	python manage.py makemigrations shop
 	python manage.py makemigrations shop --empty --name fence
 	cp fence.sql shop/migrations
-	sed -i '1i from pathlib import Path' shop/migrations/*_fence.py
+	sed -i '1i from pathlib import Path' shop/migrations/0002_fence.py
 	cat >>shop/migrations/0002_fence.py <<-END
 	    # SNIPPET install-django
 	END
