@@ -33,7 +33,8 @@ func TestChangeMustPreserveQuorum(t *testing.T) {
 		c.stop(c.nodes[dead])
 		var refusal *lease.MemberError
 		err := l.RemoveMember(live)
-		if !errors.As(err, &refusal) || refusal.ID != live || !refusal.Temporary || !strings.Contains(err.Error(), "only 1 of the 2 voters") || !strings.Contains(err.Error(), "or remove "+dead) {
+		if !errors.As(err, &refusal) || refusal.ID != live || !refusal.Temporary ||
+			!strings.Contains(err.Error(), "only 1 of the 2 voters") || !strings.Contains(err.Error(), "or remove "+dead) {
 			t.Fatalf("a live voter was removed while another was down: %v", err)
 		}
 		acquire(t, l.Replica, 1)
