@@ -27,7 +27,8 @@ sized AS (
 SELECT name || ' is off: a crash may lose commits that were acknowledged, and their floors; set it to on' AS fault, NULL AS trigger, NULL AS source, NULL AS tables
 FROM unnest(ARRAY['synchronous_commit', 'fsync', 'full_page_writes']) AS name WHERE pg_catalog.current_setting(name) = 'off'
 UNION ALL SELECT 'there is no table ' || shown || ' that this user may see: ' || CASE
-    WHEN own THEN 'if distlock''s functions are installed, give the guard their table, such as distlock.distlock_fence; otherwise create the table'
+    WHEN own AND shown = 'public.distlock_fence'
+      THEN 'if distlock''s functions are installed, give the guard their table, such as distlock.distlock_fence; otherwise create the table'
     ELSE 'create it, or name its schema'
   END, NULL, NULL, NULL
 FROM found WHERE oid IS NULL
