@@ -1,3 +1,6 @@
+# Cached bytecode hides an edit to models.py that keeps its size and is made within the same second.
+export PYTHONDONTWRITEBYTECODE=1
+
 migrate() { python manage.py migrate; }
 
 first_migration() {
