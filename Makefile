@@ -278,7 +278,7 @@ recipes: ## test docs/recipes.md with the real tools, installed in your cache di
 	$(GO) test -tags full,recipes -vet=off -count=1 -run '^TestRecipes$$' ./internal/test/suite/manual
 
 .PHONY: orms
-orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
+orms: ## test docs/postgresql.md with the real ORMs, installed in your cache directory (needs postgresql, pgbouncer, prometheus, python3-venv, Node.js 20.19 with npm, and JDK 17 with Maven)
 	cd internal/test/suite/orms && $(GO) vet . && $(GO) test -vet=off -count=1 -timeout 15m .
 
 WORKERS := docs/examples/workers

@@ -15,7 +15,7 @@ const guide = "docs/production.md"
 var members = []string{"lock1", "lock2", "lock3"}
 
 // TestProductionGuide follows docs/production.md as a user who is not root, and then adds a member
-// as docs/security.md describes.
+// as docs/replace.md describes.
 func TestProductionGuide(t *testing.T) {
 	t.Parallel()
 	machines := append([]string{"workstation", "app1", "lock4"}, members...)
@@ -32,7 +32,7 @@ func TestProductionGuide(t *testing.T) {
 
 	stop := map[string]func(){}
 	for _, name := range members {
-		stop[name] = n.startMember(name, documented(t, guide, "distlock.yaml on "+name))
+		stop[name] = n.startMember(name, memberConfig(t, name))
 	}
 	n.follow("workstation", "context add")
 	leader := n.healthyLeader()
@@ -44,10 +44,31 @@ func TestProductionGuide(t *testing.T) {
 	n.healthyLeader()
 
 	n.signIn()
+	n.changePolicy()
 	n.scrapeAndBackUp()
 	stop["lock4"] = n.addMember()
 	for _, stopMember := range stop {
 		stopMember()
+	}
+}
+
+// memberConfig returns the guide's configuration, with the member's name in its first four settings.
+func memberConfig(t *testing.T, name string) string {
+	own, common, _ := strings.Cut(documented(t, guide, "distlock.yaml on lock1"), "\n\n")
+	return strings.ReplaceAll(own, "lock1", name) + "\n\n" + common
+}
+
+// changePolicy adds the guide's further rules on every member, and uses one of them.
+func (n *network) changePolicy() {
+	n.t.Helper()
+	policy := strings.Replace(documented(n.t, guide, "# policy.yaml"), "bindings:", documented(n.t, guide, `"billing"`)+"bindings:", 1)
+	for _, name := range members {
+		n.sh(name, "cat >policy.yaml <<'END'\n"+policy+"END")
+		n.follow(name, "policy.new")
+	}
+	n.sh("workstation", "cat >policy.yaml <<'END'\n"+policy+"END")
+	for _, name := range members {
+		n.await("distlock whoami --context prod --token-file jobs.token --endpoints " + name + ".example.com:50051 | grep billing")
 	}
 }
 
@@ -65,10 +86,10 @@ func (n *network) startMember(name, config string) (stop func()) {
 // addMember adds lock4 to the cluster. The returned function stops it.
 func (n *network) addMember() (stop func()) {
 	n.t.Helper()
-	const page = "docs/security.md"
+	const page = "docs/replace.md"
 	n.sh("workstation", documented(n.t, page, "cert peer lock4"))
 	n.sh("workstation", strings.Replace(documented(n.t, guide, "scp "), strings.Join(members, " "), "lock4", 1))
-	config := strings.ReplaceAll(documented(n.t, guide, "distlock.yaml on lock1"), "lock1", "lock4")
+	config := memberConfig(n.t, "lock4")
 	join := regexp.MustCompile("`(join: [^`]+)`").FindSubmatch(must(os.ReadFile(page)))[1]
 	stop = n.startMember("lock4", regexp.MustCompile(`initial-cluster:(\n  - .*)+`).ReplaceAllString(config, string(join)))
 	n.sh("workstation", documented(n.t, page, "cluster add"))

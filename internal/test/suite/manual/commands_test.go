@@ -1,4 +1,4 @@
-//go:build linux
+//go:build full && linux
 
 package manual
 
@@ -15,7 +15,7 @@ import (
 
 const referenceIntroduction = `# Commands
 
-<!-- Generated from the commands' help. To update it, run: go test ./internal/test/suite/manual -run TestCommandReference -rewrite -->
+<!-- Generated from the commands' help. To update it, run: go test -tags full ./internal/test/suite/manual -run TestCommandReference -rewrite -->
 
 This page shows what each command prints with ~--help~ on Linux. [Configuration](configuration.md) describes the environment variables and
 the [exit codes](configuration.md#exit-codes).
@@ -43,7 +43,7 @@ func TestCommandReference(t *testing.T) {
 		}
 	}
 	if read(t, "docs", "commands.md") != want {
-		t.Error("docs/commands.md differs from the commands' help; run: go test ./internal/test/suite/manual -run TestCommandReference -rewrite")
+		t.Error("docs/commands.md differs from the commands' help; run: go test -tags full ./internal/test/suite/manual -run TestCommandReference -rewrite")
 	}
 }
 

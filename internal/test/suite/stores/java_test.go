@@ -143,7 +143,7 @@ func TestJavaManual(t *testing.T) {
 	_, httpURL := serveJava(t)
 	var examples strings.Builder
 	for _, block := range regexp.MustCompile("(?s)```java\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		fmt.Fprintf(&examples, "{\n%s}\n", strings.ReplaceAll(block[1], "http://localhost:50080", httpURL))
+		fmt.Fprintf(&examples, "{\n%s}\n", strings.NewReplacer("http://localhost:50080", httpURL, "distlock.distlock_fence", "distlock_fence").Replace(block[1]))
 	}
 	db, jdbcURL := javaBank(t)
 	source := filepath.Join(t.TempDir(), "Manual.java")

@@ -155,7 +155,8 @@ func TestPythonGuard(t *testing.T) {
 	}
 	programs := regexp.MustCompile("(?s)```python stores\n(.*?)```").FindAllSubmatch(doc, -1)
 	for _, program := range programs {
-		text := strings.NewReplacer("localhost:50051", address, "postgres://user@localhost/bank", dsn).Replace(string(program[1]))
+		text := strings.NewReplacer("localhost:50051", address, "postgres://user@localhost/bank", dsn, "distlock.distlock_fence", sqlfence.DefaultTable).
+			Replace(string(program[1]))
 		if out, err := python("-c", text).CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}

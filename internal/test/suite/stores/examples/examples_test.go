@@ -250,7 +250,7 @@ func TestFencingPageGuardsItsWrite(t *testing.T) {
 	db, err := sql.Open("pgx", url)
 	check(t, err)
 	defer db.Close()
-	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
+	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "distlock.distlock_fence")
 	check(t, err)
 	check(t, guard.Raise(t.Context(), "billing", newest))
 	if _, err := db.Exec("INSERT INTO payments VALUES (1)"); !errors.Is(sqlfence.ErrorFrom(err), sqlfence.ErrNoPass) {
