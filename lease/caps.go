@@ -33,12 +33,12 @@ type capKey struct{ principal, of string }
 // CapsReached returns some of the principals that are at a cap, those with the most refusals first.
 // Finding their owners takes a scan, so among very many leases those can be out of date or missing for a while.
 func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list []CapReached) {
-	var usage map[string]machine.Caps
-	m.store.Read(func(s *machine.Machine) { usage = s.Usage() })
 	used := make(map[capKey]int)
-	for principal, u := range usage {
-		used[capKey{principal, "leases"}], used[capKey{principal, "waiters"}] = int(u.Leases), int(u.Waiters)
-	}
+	m.store.Read(func(s *machine.Machine) {
+		s.EachPrincipal(func(principal string, leases, waiters int) {
+			used[capKey{principal, "leases"}], used[capKey{principal, "waiters"}] = leases, waiters
+		})
+	})
 	refused := make(map[capKey]Refusals)
 	_, byPrincipal := m.Refusals()
 	for _, r := range byPrincipal {

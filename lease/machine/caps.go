@@ -20,25 +20,25 @@ func (m *Machine) usageOf(principal string) *usage {
 			return s
 		}
 		if s.leases == 0 && s.waiters == 0 {
-			delete(m.usage, s.principal)
+			m.usage.Delete(s.principal)
 		}
 	}
-	if m.lastUsage = m.usage[principal]; m.lastUsage == nil {
+	m.lastUsage, _ = m.usage.Get(principal)
+	if m.lastUsage == nil {
 		m.lastUsage = &usage{principal: principal}
-		m.usage[principal] = m.lastUsage
+		m.usage.Set(principal, m.lastUsage)
 	}
 	return m.lastUsage
 }
 
-// Usage returns the leases and waiters of each principal that has any.
-func (m *Machine) Usage() map[string]Caps {
-	all := make(map[string]Caps, len(m.usage))
-	for principal, u := range m.usage {
+// EachPrincipal calls fn with the number of leases and waiters of each principal that has any.
+func (m *Machine) EachPrincipal(fn func(principal string, leases, waiters int)) {
+	m.usage.Scan(func(principal string, u *usage) bool {
 		if u.leases > 0 {
-			all[principal] = Caps{Leases: u.leases, Waiters: u.waiters}
+			fn(principal, int(u.leases), int(u.waiters))
 		}
-	}
-	return all
+		return true
+	})
 }
 
 // countLease counts a new (1) or ended (-1) lease. Leases without a principal have no caps.
@@ -64,7 +64,7 @@ func (m *Machine) checkCaps(lease, waits bool) *Refusal {
 		return nil
 	}
 	var has usage
-	if s := m.usage[m.by.Principal]; s != nil {
+	if s, ok := m.usage.Get(m.by.Principal); ok {
 		has = *s
 	}
 	switch {

@@ -50,7 +50,7 @@ func TestCaps(t *testing.T) {
 	}
 	doAll(m, &ExpireLeases{Leases: []LeaseID{3, 4}, Term: 1})
 	doAll(m, &GrantLease{Caller: Caller{Principal: "next"}, TTL: 9}) // drops the last used entry
-	if len(m.usage) != 1 {
-		t.Errorf("a principal without leases is still counted: %v", m.usage)
+	if m.usage.Len() != 1 {
+		t.Errorf("a principal without leases is still counted: %v", m.usage.Keys())
 	}
 }

@@ -38,7 +38,7 @@ type Machine struct {
 	requests  map[RequestID]LeaseID        // live leases, by the request that created them
 	sameIDs   map[requestKey]LeaseID       // leases whose request ID collides with one in requests; usually nil
 	closed    map[grantKey][]string        // the locks whose minimum hold time a grant has started
-	usage     map[string]*usage            // by principal, for those with leases or waiters
+	usage     btree.Map[string, *usage]    // by principal, for those with leases or waiters
 	lastUsage *usage                       // the last entry used, which stays in usage even when empty; may be nil
 	terms     handleCache[leaseTerms]
 	parties   handleCache[parties]
@@ -385,7 +385,6 @@ func NewAt(base uint64, level Level) *Machine {
 		implicit:  make(tokenSet),
 		requests:  make(map[RequestID]LeaseID),
 		closed:    make(map[grantKey][]string),
-		usage:     make(map[string]*usage),
 		slotLists: table(lessIndexEntry),
 		by:        &noCaller,
 	}

@@ -42,6 +42,10 @@ NEWER: Dict[str, Need] = {
     "ListRequest.principal": Need(REPORTED, "lists by principal"),
     "ListRequest.waiting": Need(),  # never sent
     "ListRequest.contains": Need(),  # never sent
+    "ListRequest.mode": Need(),  # never sent
+    "ListRequest.metadata_key": Need(),  # never sent
+    "ListLeasesRequest.owner": Need(),  # never sent
+    "ListLeasesRequest.principal": Need(),  # never sent
     "KeepAliveRequest.recalls": Need(),  # there are no recalls
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
     "RevokeRequest.own": Need(),  # the server may audit the revocation as forced
