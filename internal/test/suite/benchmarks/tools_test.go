@@ -45,16 +45,16 @@ func BenchmarkTools(b *testing.B) {
 		return // the trial run of the testing package
 	}
 	c := startLargeCluster(b)
-	holders := c.holdHealthyLocks()
+	holders, leader := c.holdHealthyLocks(), c.Leader()
 	fmt.Printf("%-44s %8s %8s %12s %12s\n", "", "seconds", "MiB", "output KiB", "servers' CPU")
 	for _, command := range toolCommands {
 		c.measure(command, func() (int64, int) { return c.run(strings.Fields(command)...) })
 	}
 	for _, path := range toolPaths {
-		c.measure(path, func() (int64, int) { return c.get(path), 0 })
+		c.measure(path, func() (int64, int) { return c.get(leader, path), 0 })
 	}
 	c.measure("the MCP tools", c.callMCPTools)
-	c.measure("the first events of a watch from revision 1", func() (int64, int) { return c.get("/v1/locks/watch?prefix=held/&fromRevision=1"), 0 })
+	c.measure("the first events of a watch from revision 1", func() (int64, int) { return c.get(leader, "/v1/locks/watch?prefix=held/&fromRevision=1"), 0 })
 	backup := filepath.Join(b.TempDir(), "backup")
 	c.measure("cluster backup", func() (int64, int) { return c.run("cluster", "backup", backup) })
 	c.measure("cluster restore", func() (int64, int) { return c.run("cluster", "restore", backup, "--data-dir", b.TempDir()) })
@@ -133,9 +133,9 @@ func (n *byteCounter) Write(data []byte) (int, error) {
 	return len(data), nil
 }
 
-// get reads up to 4 MiB of a response from the leader.
-func (c largeCluster) get(path string) int64 {
-	resp, err := http.Get("http://" + c.Leader().HTTP + path)
+// get reads up to 4 MiB of a response.
+func (c largeCluster) get(m *process.Member, path string) int64 {
+	resp, err := http.Get("http://" + m.HTTP + path)
 	if err != nil {
 		c.b.Fatal(err)
 	}
@@ -172,15 +172,15 @@ func (c largeCluster) callMCPTools() (bytes int64, peakMiB int) {
 
 // reportConsoles sends the leader the polls of five open consoles, and reports their share of its CPU.
 func (c largeCluster) reportConsoles() {
-	const period = 80 * time.Second // two scans of a million locks
+	const period = 2 * time.Minute // Go collects garbage at least this often, so both measurements include that
 	leader := c.Leader()
 	share := func(consoles int) float64 {
 		began, before := time.Now(), cpuOf(leader)
 		for range period / (2 * time.Second) {
 			for range consoles {
-				c.get("/metrics")
-				c.get("/v1/cluster/status")
-				c.get("/v1/cluster/health")
+				c.get(leader, "/metrics?name[]=distlock_commit_seconds&name[]=distlock_fsync_seconds")
+				c.get(leader, "/v1/cluster/status")
+				c.get(leader, "/v1/cluster/health")
 			}
 			time.Sleep(2 * time.Second)
 		}
