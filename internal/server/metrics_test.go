@@ -47,6 +47,10 @@ func TestMetrics(t *testing.T) {
 			strings.Contains(text, "distlock_commit_seconds_count 0\n") || strings.Contains(text, "distlock_batch_commands_count 0\n") {
 			t.Error("waits, syncs, commits or batches are not counted")
 		}
+		text, _ = r.Scrape("/metrics?console")
+		if !strings.Contains(text, "distlock_fsync_seconds_sum") || !strings.Contains(text, "distlock_commit_seconds_sum") || strings.Contains(text, "distlock_locks") {
+			t.Errorf("the console's metrics are %.300q, want only the commit and sync times", text)
+		}
 		if _, code := r.Scrape("/debug/pprof/"); code != http.StatusNotFound {
 			t.Errorf("profiles without Pprof: %d", code)
 		}

@@ -387,7 +387,17 @@ func (m *Metrics) Certificate(to string, ends time.Time) {
 // Handler serves /metrics and, if profile is set, Go profiles under /debug/pprof.
 func (m *Metrics) Handler(profile bool) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/metrics", promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
+	// The console polls two histograms. Gathering all metrics that often would cost a large server extra garbage collections.
+	plotted := prometheus.NewRegistry()
+	plotted.MustRegister(m.commits, m.syncs)
+	forConsole, all := promhttp.HandlerFor(plotted, promhttp.HandlerOpts{}), promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
+	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "console" {
+			forConsole.ServeHTTP(w, r)
+			return
+		}
+		all.ServeHTTP(w, r)
+	})
 	if profile {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
 		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)

@@ -115,9 +115,9 @@ export function throttled(work) {
   };
 }
 
-/** Returns some of the server's metrics, as a map from name and labels to value. @param {string[]} names */
-export async function metrics(names) {
-  const response = await send(`metrics?${new URLSearchParams(names.map(name => ['name[]', name]))}`, { signal: AbortSignal.timeout(requestTimeout) });
+/** Returns the server's commit and sync times, as a map from metric name and labels to value. */
+export async function metrics() {
+  const response = await send('metrics?console', { signal: AbortSignal.timeout(requestTimeout) });
   const found = new Map();
   for (const line of (await response.text()).split('\n')) {
     const cut = line.lastIndexOf(' ');

@@ -4,7 +4,6 @@ import { metrics, read } from './api.js';
 
 const pollInterval = 2_000; // ms
 const maxSamples = 150; // five minutes
-const commits = 'distlock_commit_seconds', syncs = 'distlock_fsync_seconds';
 
 export class Pulse {
   status = null; // the last known status
@@ -39,7 +38,7 @@ export class Pulse {
 
   async #poll() {
     const optional = request => request.catch(() => null); // a proxy may block /metrics, for example
-    const [status, now, health] = await Promise.all([read('cluster/status'), optional(metrics([commits, syncs])), this.#isAdmin() ? optional(read('cluster/health')) : null]);
+    const [status, now, health] = await Promise.all([read('cluster/status'), optional(metrics()), this.#isAdmin() ? optional(read('cluster/health')) : null]);
     this.status = status;
     this.health = health;
     const at = Date.now();
@@ -56,6 +55,6 @@ export class Pulse {
     const delta = name => now && before.now ? (now.get(name) ?? 0) - (before.now.get(name) ?? 0) : 0;
     const mean = name => delta(`${name}_count`) > 0 ? 1_000 * delta(`${name}_sum`) / delta(`${name}_count`) : undefined;
     const grants = status.lastToken - before.status.lastToken; // every member sees the tokens, but only the leader's metrics count grants
-    return { commit: mean(commits), sync: mean(syncs), grants: Math.max(1_000 * grants / (at - before.at), 0) };
+    return { commit: mean('distlock_commit_seconds'), sync: mean('distlock_fsync_seconds'), grants: Math.max(1_000 * grants / (at - before.at), 0) };
   }
 }

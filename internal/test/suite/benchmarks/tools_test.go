@@ -178,7 +178,7 @@ func (c largeCluster) reportConsoles() {
 		began, before := time.Now(), cpuOf(leader)
 		for range period / (2 * time.Second) {
 			for range consoles {
-				c.get(leader, "/metrics?name[]=distlock_commit_seconds&name[]=distlock_fsync_seconds")
+				c.get(leader, "/metrics?console")
 				c.get(leader, "/v1/cluster/status")
 				c.get(leader, "/v1/cluster/health")
 			}
