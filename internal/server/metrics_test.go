@@ -48,7 +48,8 @@ func TestMetrics(t *testing.T) {
 			t.Error("waits, syncs, commits or batches are not counted")
 		}
 		text, _ = r.Scrape("/metrics?console")
-		if !strings.Contains(text, "distlock_fsync_seconds_sum") || !strings.Contains(text, "distlock_commit_seconds_sum") || strings.Contains(text, "distlock_locks") {
+		hasBoth := strings.Contains(text, "distlock_fsync_seconds_sum") && strings.Contains(text, "distlock_commit_seconds_sum")
+		if !hasBoth || strings.Contains(text, "distlock_locks") {
 			t.Errorf("the console's metrics are %.300q, want only the commit and sync times", text)
 		}
 		if _, code := r.Scrape("/debug/pprof/"); code != http.StatusNotFound {
