@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -31,7 +32,7 @@ const (
 type capKey struct{ principal, of string }
 
 // CapsReached returns some of the principals that are at a cap, those with the most refusals first.
-// Finding their owners takes a scan, so among very many leases those can be out of date or missing for a while.
+// Finding their owners takes a scan, so among very many leases those can be out of date for a while.
 func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list []CapReached) {
 	used := make(map[capKey]int)
 	m.store.Read(func(s *machine.Machine) {
@@ -65,11 +66,22 @@ func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list 
 	if len(list) == 0 {
 		return nil
 	}
-	owners := m.store.ownerScan.get(m.store, m.clock.Now(), func(view *machine.View) map[capKey][]OwnerUsage { return scanOwners(view, list) })
+	owners := m.store.capOwners(m.clock.Now(), list)
 	for i, c := range list {
 		list[i].Owners = owners[capKey{c.Principal, c.Of}]
 	}
 	return list
+}
+
+// capOwners is like scanOwners, but reuses a recent scan if that covers every cap.
+func (s *Store) capOwners(now time.Time, caps []CapReached) map[capKey][]OwnerUsage {
+	owners := s.ownerScan.get(s, now, func(view *machine.View) map[capKey][]OwnerUsage { return scanOwners(view, caps) })
+	for _, c := range caps {
+		if _, isCovered := owners[capKey{c.Principal, c.Of}]; !isCovered {
+			return scanOwners(s.View(), caps)
+		}
+	}
+	return owners
 }
 
 // scanOwners returns the owners that use the most of each cap.
