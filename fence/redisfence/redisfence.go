@@ -49,6 +49,8 @@
 //     stale pass is then accepted again.
 //
 // Never use FLUSHDB, which deletes the floors.
+//
+// Contributors: `make stores` tests this package against a real Redis.
 package redisfence
 
 import (

@@ -86,6 +86,8 @@
 // accessed through views whose triggers write. A holder's own late write is not stale either:
 // a statement that timed out may still commit, so wait for the transaction to end or read the
 // data back.
+//
+// Contributors: `make stores` tests this package against real databases.
 package sqlfence
 
 import (

@@ -19,6 +19,8 @@
 //
 // The limits are per connection. They do not defend against a client that opens
 // thousands of connections, or against a flood of valid requests that saturates the log.
+//
+// Most of its tests need a whole server, and `make test-api` runs them.
 package limits
 
 import (

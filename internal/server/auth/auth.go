@@ -7,6 +7,8 @@
 //
 // A principal is a string with a namespace: "cert:" and a name from a verified client
 // certificate, "token:" and the name of a token, "jwt:" and an issuer's name and subject, or Anonymous.
+//
+// `make test-api` also tests it in a whole server.
 package auth
 
 import (

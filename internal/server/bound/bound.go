@@ -1,6 +1,8 @@
 // Package bound limits the resources that one peer can tie up on a server. It provides a limited
 // counter, a listener with a fair connection limit, a way to lend what a listener does not use,
 // and a listener that is fed its connections.
+//
+// `make test-api` also tests it in a whole server.
 package bound
 
 import (

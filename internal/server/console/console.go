@@ -3,6 +3,8 @@
 //
 // The pages are static files embedded in the binary. They have no external dependencies, and
 // their Content Security Policy blocks anything from another origin.
+//
+// `make console` tests the pages in a browser.
 package console
 
 import (

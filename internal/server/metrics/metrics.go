@@ -3,6 +3,8 @@
 // Events (a grant, a commit, a rejection) arrive through the methods of Metrics, which
 // satisfies the observer interfaces of other packages without importing them. Current
 // values (leases, members, disk space) are read from one Status per scrape.
+//
+// Most of its tests need a whole server, and `make test-server` runs them.
 package metrics
 
 import (

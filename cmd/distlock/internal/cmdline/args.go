@@ -1,6 +1,8 @@
 // Package cmdline reads what the user types, and tells the user what went wrong. It has the argument
 // checks, the flag types for durations and times, the mapping from environment variables to flags,
 // exit codes, and the queue for standard error. It knows no command.
+//
+// It is mostly tested through the commands, by `make test-cli`.
 package cmdline
 
 import (

@@ -1,5 +1,7 @@
 // Package completion writes and installs shell completion scripts, and answers those of the original
 // Python tool. The candidates come from the command tree that it is given.
+//
+// It is tested through the commands, by `make test-cli`.
 package completion
 
 import (

@@ -5,6 +5,8 @@
 //
 // Every change replaces one file atomically, so concurrent commands need no lock. A context holds
 // the paths of secrets, never the secrets.
+//
+// It is mostly tested through the commands, by `make test-cli`.
 package contexts
 
 import (

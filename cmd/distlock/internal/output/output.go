@@ -2,6 +2,8 @@
 // writes one value, and Listing writes a list as it arrives. Tables and messages escape user text,
 // so that it cannot control the terminal. Colors, shortened cells, the status line and redrawing
 // apply only to a terminal.
+//
+// It is mostly tested through the commands, by `make test-cli`.
 package output
 
 import (

@@ -3,6 +3,8 @@
 // A server calls Lock, then FinishReplacing and Tighten, and writes small files with WriteFile. A
 // restore calls Lock, then Replace, which swaps in another history by a series of renames. The lock
 // is advisory: it does not keep other programs from changing the files.
+//
+// Its tests need a replica, and `make test-server` runs them.
 package datadir
 
 import (

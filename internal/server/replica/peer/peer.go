@@ -15,6 +15,8 @@
 //
 // Without TLS the handshake catches mistakes, not attackers: anyone who knows a member's ID
 // can pose as that member.
+//
+// `make test-server` also tests it in whole clusters.
 package peer
 
 import (
