@@ -3,6 +3,7 @@ package io.github.distlock;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import io.github.distlock.testing.Await;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
@@ -45,9 +46,8 @@ final class Background<T> {
     }
 
     /** Waits until the lock has this many waiters. */
-    static void awaitWaiters(Endpoint server, String name, int count) throws InterruptedException {
-        while (server.exchange("locks/get", Map.of("name", name), "").body().object("lock").number("waiterCount") != count) {
-            Thread.sleep(10);
-        }
+    static void awaitWaiters(Endpoint server, String name, int count) {
+        Await.until(name + " has " + count + " waiters",
+                () -> server.exchange("locks/get", Map.of("name", name), "").body().object("lock").number("waiterCount") == count);
     }
 }

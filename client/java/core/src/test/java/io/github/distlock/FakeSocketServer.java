@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import io.github.distlock.testing.Await;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.IOException;
@@ -59,8 +60,13 @@ final class FakeSocketServer implements AutoCloseable {
 
     /** Returns the next operation with this field, and skips the others. */
     Operation next(String field) throws InterruptedException {
-        Operation operation = operations.take();
+        Operation operation = Await.next("the operation " + field, operations);
         return operation.field.equals(field) ? operation : next(field);
+    }
+
+    /** Returns the request line of the next ordinary request. */
+    String nextRequest() throws InterruptedException {
+        return Await.next("an ordinary request", requests);
     }
 
     @Override
@@ -99,10 +105,8 @@ final class FakeSocketServer implements AutoCloseable {
             out.write(message.replace('\'', '"').getBytes(UTF_8));
         }
 
-        void awaitClosed() throws InterruptedException {
-            while (!socket.isClosed()) {
-                Thread.sleep(5);
-            }
+        void awaitClosed() {
+            Await.until("the client closes the connection", socket::isClosed);
         }
 
         private Void serve() throws Exception {

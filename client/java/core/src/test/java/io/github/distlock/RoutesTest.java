@@ -84,7 +84,8 @@ class RoutesTest {
         })) {
             var endpoint = new Endpoint(balancer.url(), new Credentials(null, null, null, null));
             var lone = new Servers(List.of(endpoint), false, LeaseClock.system(), () -> { });
-            while (connections.size() < 2) {
+            for (int calls = 0; connections.size() < 2; calls++) {
+                assertTrue(calls < 100, "the client has made 100 calls, and fewer than two have reached the balancer");
                 lone.send("locks/release", Map.of(), null, LeaseClock.NEVER).response.exceptionally(failure -> null).get();
             }
             assertNotEquals(connections.get(0), connections.get(1));

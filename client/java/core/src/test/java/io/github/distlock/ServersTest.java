@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpExchange;
+import io.github.distlock.testing.Await;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
 import java.time.Duration;
@@ -50,10 +51,8 @@ class ServersTest {
             status.set(404);
             proxy.paths.clear();
             var retried = new Background<>(() -> client.holders("retried"));
-            while (Collections.frequency(proxy.paths, "/v1/locks/get") < 2) {
-                assertFalse(retried.isDone(), "the call ended without a retry");
-                Thread.sleep(5);
-            }
+            Await.until("the call is retried or ends", () -> Collections.frequency(proxy.paths, "/v1/locks/get") >= 2 || retried.isDone());
+            assertFalse(retried.isDone(), "the call ended without a retry");
             status.set(200);
             assertEquals(List.of(), retried.result());
             status.set(413);
@@ -143,7 +142,7 @@ class ServersTest {
                 time.addAndGet(Fallback.WARN_AFTER);
             }
             assertEquals(1, warnings.size());
-            assertTrue(warnings.take().message().startsWith("cannot open a WebSocket to " + proxy.url()));
+            assertTrue(Await.next("a warning", warnings).message().startsWith("cannot open a WebSocket to " + proxy.url()));
         }
     }
 

@@ -33,6 +33,8 @@ class StreamTest {
     private static final Duration HOUR = Duration.ofHours(1);
     /** Added every 5 ms, this makes no regular renewal due before a test times out. */
     private static final Duration SLOW_STEP = Duration.ofMillis(1);
+    /** The client has had twelve seconds on its clock, and at least a minute of real time, after this many steps. */
+    private static final int MAX_STEPS = 12_000;
     private static final String GRANT = "{'hold': {'token': 7, 'leaseId': 3, 'locks': [{'name': 'a'}]}}";
     private static final String RECALL = "{'recalls': [{'leaseId': 3, 'token': 7}]}";
 
@@ -145,7 +147,7 @@ class StreamTest {
             acquire(client);
         }
         for (int i = 0; i < Route.MAX_CONNECTIONS; i++) {
-            server.requests.take();
+            server.nextRequest();
         }
         server.leaderless = false;
         pass(Duration.ofSeconds(1));
@@ -163,10 +165,10 @@ class StreamTest {
         for (int i = 0; i <= Route.MAX_CONNECTIONS; i++) {
             acquire(client);
         }
-        server.requests.take();
+        server.nextRequest();
         pass(Duration.ofNanos(Fallback.RATIONING));
         for (int i = 0; i < Route.MAX_CONNECTIONS; i++) {
-            server.requests.take();
+            server.nextRequest();
         }
     }
 
@@ -200,7 +202,7 @@ class StreamTest {
         for (int i = 0; i < 20; i++) {
             new Background<>(() -> client.acquire("a", LockOptions.defaults().holdAtMost(HOUR))).awaitParked();
         }
-        server.requests.take();
+        server.nextRequest();
         acquire(client);
         server.next("acquire");
         assertEquals(List.of(), List.copyOf(server.requests));
@@ -277,7 +279,7 @@ class StreamTest {
     void oversizedOperationIsARequest() throws Exception {
         Distlock client = connect(builder());
         new Background<>(() -> client.acquire("a", LockOptions.defaults().metadata(Map.of("a", "é".repeat(MultiplexStream.MAX_OPERATION / 2)))));
-        assertTrue(server.requests.take().startsWith("POST /v1/locks/acquire"));
+        assertTrue(server.nextRequest().startsWith("POST /v1/locks/acquire"));
     }
 
     @Test
@@ -289,7 +291,7 @@ class StreamTest {
     @Test
     void unaryClientOpensNoStream() throws Exception {
         acquire(connect(builder().unary(true)));
-        assertTrue(server.requests.take().startsWith("POST /v1/locks/acquire"));
+        assertTrue(server.nextRequest().startsWith("POST /v1/locks/acquire"));
         assertTrue(server.operations.isEmpty());
     }
 
@@ -393,7 +395,8 @@ class StreamTest {
 
     private void awaitRequest(String start) throws InterruptedException {
         String request = "";
-        while (request == null || !request.startsWith(start)) {
+        for (int steps = 0; request == null || !request.startsWith(start); steps++) {
+            assertTrue(steps < MAX_STEPS, "the client has not sent " + start);
             pass(SLOW_STEP);
             request = server.requests.poll(5, TimeUnit.MILLISECONDS);
         }
@@ -401,7 +404,8 @@ class StreamTest {
 
     /** Advances the clock until an operation with this field arrives. */
     private Operation eventually(String field) throws InterruptedException {
-        while (true) {
+        for (int steps = 0; ; steps++) {
+            assertTrue(steps < MAX_STEPS, "the client has not sent the operation " + field);
             pass(SLOW_STEP);
             Operation operation = server.operations.poll(5, TimeUnit.MILLISECONDS);
             if (operation != null && operation.field().equals(field)) {

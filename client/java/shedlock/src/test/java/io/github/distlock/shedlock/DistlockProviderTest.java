@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.distlock.Distlock;
 import io.github.distlock.LockOptions;
+import io.github.distlock.testing.Await;
 import io.github.distlock.testing.HttpProxy;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
@@ -35,12 +36,10 @@ class DistlockProviderTest extends AbstractExtensibleLockProviderIntegrationTest
         return new DistlockProvider(client);
     }
 
-    /** The timer's release may be in flight. A lock that stays held for its five minutes fails the test by its timeout. */
+    /** The timer's release may be in flight. */
     @Override
     protected void assertUnlocked(String name) {
-        while (isHeld(name)) {
-            sleepFor(Duration.ofMillis(10));
-        }
+        Await.until(name + " is released", () -> !isHeld(name));
     }
 
     @Override

@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.github.distlock.Distlock;
 import io.github.distlock.Hold;
 import io.github.distlock.LockOptions;
+import io.github.distlock.testing.Await;
 import io.github.distlock.testing.HttpProxy;
 import io.github.distlock.testing.TcpProxy;
 import io.github.distlock.testing.TestServer;
@@ -117,15 +118,15 @@ class DistlockRegistryTest {
     void partitionedLeaderStepsDownBeforeTheNextIsElected() throws Exception {
         BlockingQueue<String> events = new LinkedBlockingQueue<>();
         LockRegistryLeaderInitiator first = campaign(registry, "first", events);
-        assertEquals("first granted", events.take());
+        assertEquals("first granted", Await.next("an event", events));
         LockRegistryLeaderInitiator second = campaign(new DistlockRegistry(other), "second", events);
         try {
             route.partition();
-            assertEquals(List.of("first revoked", "second granted"), List.of(events.take(), events.take()));
+            assertEquals(List.of("first revoked", "second granted"), List.of(Await.next("an event", events), Await.next("an event", events)));
             route.heal();
             second.stop();
             // Spring unlocks before it reports the revocation.
-            assertEquals(Set.of("second revoked", "first granted"), Set.of(events.take(), events.take()));
+            assertEquals(Set.of("second revoked", "first granted"), Set.of(Await.next("an event", events), Await.next("an event", events)));
         } finally {
             first.stop();
             second.stop();

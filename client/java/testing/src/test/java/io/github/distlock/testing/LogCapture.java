@@ -25,7 +25,7 @@ public final class LogCapture extends Handler implements AutoCloseable {
     /** Waits for a record whose message contains the text. */
     public LogRecord await(String text) throws InterruptedException {
         while (true) {
-            LogRecord record = records.take();
+            LogRecord record = Await.next("a log record with '" + text + "'", records);
             if (record.getMessage().contains(text)) {
                 return record;
             }
