@@ -49,7 +49,14 @@ func run(ctx context.Context, address, database string) error {
 		return err
 	}
 
-	guard, err := sqlfence.New(db, dialect, sqlfence.DefaultTable)
+	floors := sqlfence.DefaultTable
+	if dialect == sqlfence.PostgreSQL {
+		floors = "distlock.distlock_fence" // a separate schema keeps migration tools from dropping the table
+		if _, err := db.ExecContext(ctx, "CREATE SCHEMA IF NOT EXISTS distlock"); err != nil {
+			return err
+		}
+	}
+	guard, err := sqlfence.New(db, dialect, floors)
 	if err != nil {
 		return err
 	}

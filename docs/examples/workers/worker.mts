@@ -8,10 +8,11 @@ import pg from "pg";
 
 const NAME = "counters/1"; // names both the lock and the guarded resource
 const SCHEMA = `
+  CREATE SCHEMA IF NOT EXISTS distlock;
   CREATE TABLE IF NOT EXISTS counters (id BIGINT PRIMARY KEY, value INTEGER NOT NULL);
   INSERT INTO counters VALUES (1, 0) ON CONFLICT DO NOTHING
 `;
-const guard = new PostgresGuard();
+const guard = new PostgresGuard("distlock.distlock_fence");
 const distlock = Distlock.fromEnv();
 const database = new pg.Client(process.env.DATABASE_URL);
 
@@ -33,8 +34,8 @@ try {
   console.log("typescript is waiting for the lock");
   // Concurrent CREATE TABLE statements can fail, so they run under the lock too.
   await distlock.using(NAME, { wait: "1m" }, async () => {
-    await database.query(guard.schema);
     await database.query(SCHEMA);
+    await database.query(guard.schema);
   });
   for (let i = 0; i < 20; i++) await increment();
 } catch (error) {

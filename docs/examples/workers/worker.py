@@ -14,10 +14,11 @@ import psycopg
 
 NAME = "counters/1"  # names both the lock and the guarded resource
 SCHEMA = """
+    CREATE SCHEMA IF NOT EXISTS distlock;
     CREATE TABLE IF NOT EXISTS counters (id BIGINT PRIMARY KEY, value INTEGER NOT NULL);
     INSERT INTO counters VALUES (1, 0) ON CONFLICT DO NOTHING
 """
-guard = distlock.PostgresGuard()
+guard = distlock.PostgresGuard("distlock.distlock_fence")
 
 
 def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> None:
@@ -36,8 +37,8 @@ def main() -> None:
     with distlock.Client.from_env() as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
         print("python is waiting for the lock", flush=True)
         with client.lock(NAME, wait=60):  # concurrent CREATE TABLE statements can fail
-            database.execute(guard.schema)
             database.execute(SCHEMA)
+            database.execute(guard.schema)
             database.commit()
         guard.check(database)  # reports database settings that could lose a commit
         for _ in range(20):

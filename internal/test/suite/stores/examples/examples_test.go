@@ -212,12 +212,12 @@ func TestWorkersLoseNoUpdate(t *testing.T) {
 	// Simulate a newer holder between a worker's read and its write: reading the counter now raises
 	// the floor. It does so only if the worker has stored a floor before reading, as it must.
 	_, err = db.Exec(`
-		CREATE FUNCTION overtake() RETURNS boolean LANGUAGE sql AS 'UPDATE distlock_fence SET floor = floor + 1000; SELECT true';
+		CREATE FUNCTION overtake() RETURNS boolean LANGUAGE sql AS 'UPDATE distlock.distlock_fence SET floor = floor + 1000; SELECT true';
 		ALTER TABLE counters RENAME TO stored;
 		CREATE VIEW counters AS SELECT * FROM stored WHERE overtake()`)
 	check(t, err)
 	for _, worker := range []string{".venv/bin/python worker.py", "node build/worker.mjs"} {
-		_, err := db.Exec("DELETE FROM distlock_fence")
+		_, err := db.Exec("DELETE FROM distlock.distlock_fence")
 		check(t, err)
 		stale := srv.start(fmt.Sprintf("cd docs/examples/workers; DATABASE_URL='%s' %s", url, worker))
 		stale.await("stopped: .* is stale")

@@ -20,13 +20,16 @@ public class Report {
     private static final Logger LOG = LoggerFactory.getLogger(Report.class);
     private static final int PAGES = 20;
 
-    private final JdbcGuard guard = JdbcGuard.postgresql();
+    private final JdbcGuard guard = JdbcGuard.postgresql("distlock.distlock_fence");
     private final DataSource database;
 
     public Report(DataSource database) {
         this.database = database;
-        // A real application creates both tables in its migrations.
-        new JdbcTemplate(database).batchUpdate(guard.schema(), "CREATE TABLE IF NOT EXISTS report_pages (id bigserial, token bigint, page int)");
+        // A real application does this in its migrations.
+        new JdbcTemplate(database).batchUpdate(
+                "CREATE SCHEMA IF NOT EXISTS distlock",
+                guard.schema(),
+                "CREATE TABLE IF NOT EXISTS report_pages (id bigserial, token bigint, page int)");
     }
 
     @Scheduled(fixedDelayString = "PT1S")
