@@ -46,7 +46,7 @@ final class Background<T> {
     }
 
     /** Waits until the lock has this many waiters. */
-    static void awaitWaiters(Endpoint server, String name, int count) {
+    static void awaitWaiters(Endpoint server, String name, int count) throws InterruptedException {
         Await.until(name + " has " + count + " waiters",
                 () -> server.exchange("locks/get", Map.of("name", name), "").body().object("lock").number("waiterCount") == count);
     }

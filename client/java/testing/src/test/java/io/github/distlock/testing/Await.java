@@ -3,18 +3,22 @@ package io.github.distlock.testing;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import java.util.function.BooleanSupplier;
 
 /** Waits for another thread or process, and fails with a description of what did not happen. */
 public final class Await {
     private static final long LIMIT = TimeUnit.MINUTES.toNanos(1);
 
+    /** A check that may throw. */
+    public interface Condition<E extends Exception> {
+        boolean holds() throws E;
+    }
+
     private Await() {}
 
     /** Polls until the condition holds. */
-    public static void until(String expected, BooleanSupplier condition) {
+    public static <E extends Exception> void until(String expected, Condition<E> condition) throws E {
         long start = System.nanoTime();
-        while (!condition.getAsBoolean()) {
+        while (!condition.holds()) {
             if (System.nanoTime() - start > LIMIT) {
                 throw new AssertionError("timed out waiting until " + expected);
             }
