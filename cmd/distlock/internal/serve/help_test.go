@@ -15,7 +15,7 @@ func TestEverySettingIsInOneGroup(t *testing.T) {
 	settingFlags().VisitAll(func(flag *pflag.Flag) {
 		settings = append(settings, flag.Name)
 		if !slices.Contains(grouped, flag.Name) {
-			t.Errorf("--%s is in no group: add it to flagGroups", flag.Name)
+			t.Errorf("--%s is in no group: add it to flagGroups in help.go", flag.Name)
 		}
 	})
 	if len(grouped) > len(settings) {
