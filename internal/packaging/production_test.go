@@ -163,14 +163,14 @@ func (n *network) runJobWithout(member string) {
 	job := n.on("app1").login(documented(n.t, guide, "distlock run"))
 	job.Stdout, job.Stderr = &out, &out
 	check(n.t, job.Start())
-	n.await("distlock lock check jobs/report/daily --token 1")
+	n.await("distlock lock check jobs/test --token 1")
 	n.on("switch").sh("ip link set " + member + " down")
 	// The run reports a call that was in flight to that member, such as the one that got the grant.
 	want := regexp.MustCompile(`^(distlock: waiting for a server: .*\n)?finished\n$`)
 	if err := job.Wait(); err != nil || !want.MatchString(out.String()) {
 		n.t.Fatalf("without %s, the job ended with %v and printed %q, want %s", member, err, out.String(), want)
 	}
-	contains(n.t, n.sh("workstation", "distlock lock get jobs/report/daily"), "free")
+	contains(n.t, n.sh("workstation", "distlock lock get jobs/test"), "free")
 }
 
 // signIn sends every member the requests with which a browser loads the console and signs in.

@@ -2,7 +2,7 @@ import sys
 
 import distlock
 from django.core.management.base import BaseCommand
-from django.db import DatabaseError, connection, transaction
+from django.db import DatabaseError
 from shop.models import Payment
 
 
