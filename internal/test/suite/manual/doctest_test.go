@@ -49,6 +49,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/build"
+	"github.com/distlock/distlock/internal/test/kit/proctest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the output shown in the docs with the actual output")
@@ -61,6 +62,7 @@ var (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	proctest.DefaultSignals()
 	os.Exit(run(m))
 }
 
