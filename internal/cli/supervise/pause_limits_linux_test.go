@@ -18,7 +18,8 @@ import (
 
 // These tests cover commands that are slow or impossible to pause.
 
-// threadsEnv makes the test binary start that many idle threads, and print a line.
+// threadsEnv makes the test binary start that many idle threads, and print a line. No thread starts after that line:
+// the program keeps its only P in a raw system call, and preemption is off, so the runtime has nothing to schedule.
 const threadsEnv = "DISTLOCK_TEST_THREADS"
 
 func init() {
@@ -36,14 +37,14 @@ func init() {
 		}()
 	}
 	started.Wait()
-	fmt.Println()
+	println()
 	for {
-		_ = unix.Pause()
+		_, _, _ = unix.RawSyscall(unix.SYS_PPOLL, 0, 0, 0)
 	}
 }
 
 func threadsScript(count int) string {
-	return fmt.Sprintf("%s=%d exec /proc/%d/exe", threadsEnv, count, os.Getpid())
+	return fmt.Sprintf("GOMAXPROCS=1 GODEBUG=asyncpreemptoff=1 %s=%d exec /proc/%d/exe 2>&1", threadsEnv, count, os.Getpid())
 }
 
 // startTraceable is startWithoutLoop for a watchdog that uses its tracer.
