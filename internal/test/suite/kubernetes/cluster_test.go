@@ -96,7 +96,7 @@ func testLostLeaderAndVolume(t *testing.T, r *release) {
 	r.upgrade("--set", "settings.log-format=invalid")
 	r.awaitOutput("log-format", "logs", "distlock-2")
 	r.upgrade()
-	r.kubectl("delete", "pod/distlock-2")
+	r.kubectl("delete", "pod/distlock-2", "--ignore-not-found") // the StatefulSet may be replacing it already
 	r.awaitVoters(3)
 	holder.checkHold()
 }
