@@ -22,7 +22,7 @@ import (
 type oracle struct {
 	level      Level
 	leases     []*oLease
-	acqs       []*oAcq // in order of arrival
+	acqs       []*oAcq // in order of arrival, except that a handover moves its waiter to the front
 	delays     map[string][]uint64
 	minHolds   map[string]fence.Token // the grant whose minimum hold time is the first of a lock's delays
 	closers    map[string]oCloser     // its request, from level 12 on
@@ -74,6 +74,7 @@ type oAcq struct {
 	floors []fence.Token
 	clocks []uint64
 
+	arrival  uint64       // the revision before the request
 	metadata []Meta       // current metadata
 	revision uint64       // metadata revision
 	change   *SetMetadata // the last change
@@ -616,7 +617,7 @@ func (o *oracle) acquire(c *Acquire, nextLease LeaseID) expectation {
 		l = &oLease{id: nextLease, implicit: true, owner: o.by.Principal, req: c.Request, ended: map[RequestID]bool{}, ttl: c.TTL}
 		o.leases = append(o.leases, l)
 	}
-	o.acqs = append(o.acqs, &oAcq{lease: l.id, c: c, metadata: c.Metadata})
+	o.acqs = append(o.acqs, &oAcq{lease: l.id, c: c, arrival: o.revision, metadata: c.Metadata})
 	return expectation{lease: l.id, waiting: blocked, granted: !blocked}
 }
 
@@ -1072,8 +1073,14 @@ func (a *oAcq) slotsOn(name string) []Slot {
 // slotListDiffers compares c with the oldest request for the lock that has a slot list.
 func (o *oracle) slotListDiffers(c *Acquire, name string) bool {
 	hasList := func(c *Acquire) bool { return c.Limit > 0 && len(c.Metadata) > 0 && c.Metadata[0].Key == SlotListKey }
-	i := slices.IndexFunc(o.acqs, func(a *oAcq) bool { return hasList(a.c) && slices.Contains(a.c.Names, name) })
-	return hasList(c) && i >= 0 && o.acqs[i].c.Metadata[0] != c.Metadata[0]
+	var oldest *oAcq
+	for _, a := range o.acqs {
+		isCandidate := hasList(a.c) && slices.Contains(a.c.Names, name)
+		if isCandidate && (oldest == nil || a.arrival < oldest.arrival) {
+			oldest = a
+		}
+	}
+	return hasList(c) && oldest != nil && oldest.c.Metadata[0] != c.Metadata[0]
 }
 
 // options returns what every grant and retry must report for a hold.
