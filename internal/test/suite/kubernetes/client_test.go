@@ -58,14 +58,16 @@ func (n *namespace) startClient(pod string, of *release, patches ...string) *cli
 }
 
 // tryDistlock runs a command in the pod, which connects through the Service.
+// The pods request little CPU, so a busy node can delay a response beyond the default timeout.
 func (c *client) tryDistlock(args ...string) (string, error) {
+	args = append(args, "--timeout", "2m")
 	return c.tryKubectl(append([]string{"exec", c.pod, "--", "distlock"}, args...)...)
 }
 
 // checkHold checks that the client has held its lock without interruption.
 func (c *client) checkHold() {
 	c.t.Helper()
-	c.must(c.tryDistlock("lock", "check", c.lock, "--token", fmt.Sprint(c.token), "--timeout", "2m"))
+	c.must(c.tryDistlock("lock", "check", c.lock, "--token", fmt.Sprint(c.token)))
 }
 
 // acquireUntil acquires one lock after another until ctx ends, and returns their number. Every
@@ -73,7 +75,7 @@ func (c *client) checkHold() {
 func (c *client) acquireUntil(ctx context.Context) (int, error) {
 	last, grants := c.token, 0
 	for ; ctx.Err() == nil; grants++ {
-		out, err := c.tryDistlock("lock", "acquire", fmt.Sprint("load/", grants), "--timeout", "2m", "-o", "json")
+		out, err := c.tryDistlock("lock", "acquire", fmt.Sprint("load/", grants), "-o", "json")
 		if err != nil {
 			return grants, err
 		}

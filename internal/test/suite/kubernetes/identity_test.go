@@ -78,6 +78,6 @@ func testWorkloadIdentity(t *testing.T, r *release) {
 func (c *client) tokenExpiry() time.Time {
 	c.t.Helper()
 	var identity struct{ TokenExpiresAt time.Time }
-	must(c.t, json.Unmarshal([]byte(c.must(c.tryDistlock("whoami", "-o", "json", "--timeout", "2m"))), &identity))
+	must(c.t, json.Unmarshal([]byte(c.must(c.tryDistlock("whoami", "-o", "json"))), &identity))
 	return identity.TokenExpiresAt
 }
