@@ -184,11 +184,13 @@ func (s *stub) serve(t *testing.T, address string) (stop func()) {
 	}
 }
 
-// called returns the methods that were called since it last ran.
+// called returns the methods that were called since it last ran. It omits KeepAlive, which the client
+// calls in the background: to renew leases, and to ask whether an acquisition with Replace is queued.
 func (s *stub) called() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer clear(s.calls)
+	delete(s.calls, "KeepAlive")
 	var list []string
 	for method, n := range s.calls {
 		for range n {
