@@ -284,7 +284,7 @@ func (o *oracle) endWithLease(a *oAcq, cause EndCause) {
 		o.endLease(l, cause)
 		return
 	}
-	if cause != EndReleased || a.token != 0 && !o.usable(l) {
+	if cause != EndReleased {
 		l.losses++
 	}
 	o.end(a, cause)
@@ -1091,6 +1091,15 @@ func (a *oAcq) options() *Options {
 	return &Options{AtMost: a.c.AtMost, Unaware: a.c.Unaware, AtLeast: a.c.AtLeast, Slots: a.slots}
 }
 
+// endedBy returns the principal that an event with a cause must name. The end of a minimum hold
+// time names only a principal that broke it.
+func (o *oracle) endedBy(e Event) string {
+	if e.Kind == EventDelayEnded && e.Cause != EndForceReleased {
+		return ""
+	}
+	return o.by.Principal
+}
+
 // checkOptions compares the options in an outcome, and the holds that a new leader would time.
 func (o *oracle) checkOptions(t interface{ Fatalf(string, ...any) }, m *Machine, out Outcome) {
 	reported := map[fence.Token]*Options{}
@@ -1495,6 +1504,10 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 		if rapid.Bool().Draw(t, "under") {
 			c.Lease, c.Request = leaseID(), underLease()
 		}
+		if keys := closingGrants(m); keys != nil && rapid.Bool().Draw(t, "closes") {
+			key := rapid.SampledFrom(keys).Draw(t, "grant")
+			c.Lease, c.Request = key.lease, key.request
+		}
 		return c
 	case k < 23:
 		c := &RevokeLease{Lease: leaseID(), By: "op"}
@@ -1559,6 +1572,16 @@ func draw(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token) Command
 	return &Undeclare{Name: name()}
 }
 
+// closingGrants returns the grants that keep a lock closed. A random request is rarely one of them.
+func closingGrants(m *Machine) (keys []grantKey) {
+	for _, d := range m.EachDelay {
+		if d.Grant != nil {
+			keys = append(keys, d.Grant.key())
+		}
+	}
+	return keys
+}
+
 // drawMinHold draws a minimum hold time, which is rarely invalid.
 func drawMinHold(t *rapid.T, level Level, mode Mode) Duration {
 	isValid := level >= 11 && mode == Exclusive
@@ -1592,7 +1615,7 @@ func drawSemaphore(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Token
 // the same bytes. An exploration run tries more sequences.
 func TestOracle(t *testing.T) {
 	explore.Check(t, 2, func(t *rapid.T) {
-		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 11, 11, 12, 12}).Draw(t, "level")
+		level := rapid.SampledFrom([]Level{1, 2, 3, 4, 5, 6, 7, 7, 8, 9, 9, 10, 10, 11, 11, 12, 12, NewestLevel, NewestLevel}).Draw(t, "level")
 		next := drawWithCaller
 		if rapid.IntRange(0, 3).Draw(t, "semaphores") == 3 {
 			level, next = max(level, 9+level%3), drawSemaphore
@@ -1652,8 +1675,8 @@ func TestOracle(t *testing.T) {
 				if e.Principal != o.owners[e.Lease] {
 					t.Fatalf("step %d %T%+v: %+v: the lease is %q's", step, c, c, e, o.owners[e.Lease])
 				}
-				if e.Cause != 0 && e.ByPrincipal != o.by.Principal {
-					t.Fatalf("step %d %T%+v: %+v: want ByPrincipal %q", step, c, c, e, o.by.Principal)
+				if by := o.endedBy(e); e.Cause != 0 && e.ByPrincipal != by {
+					t.Fatalf("step %d %T%+v: %+v: want ByPrincipal %q", step, c, c, e, by)
 				}
 				if e.Kind == EventDelayStarted {
 					delays = append(delays, EndDelay{Name: e.Locks[0].Name, Delay: e.Delay.ID})

@@ -348,7 +348,7 @@ type Event struct {
 	Principal string      // the lease's principal
 	HandedBy  fence.Token // EventGranted: the hold that was handed over to this one; 0 for none
 	// ByPrincipal is the principal whose command ended, declared or undeclared
-	// something; "" for an expiry, and below level 5.
+	// something; "" for an expiry, for a delay that ends without a break, and below level 5.
 	ByPrincipal string
 }
 
