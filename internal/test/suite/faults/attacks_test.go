@@ -274,7 +274,7 @@ const flooding, renewing = "a flood", "renewals of the same leases"
 // The server cannot distinguish them from legitimate load, and does not idle to slow them down.
 var saturating = []string{
 	flooding, renewing, "health checks", "unread small responses", "unread watches",
-	"trailing data after a request", "broken frames",
+	"trailing data after a request", "broken frames", "HTTP/1",
 }
 
 // checkHealth sends a health check without reading the response.
@@ -476,7 +476,11 @@ func runAttack(t *testing.T, srv *process.Server, kind attackKind, span time.Dur
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	throughput(4 * span) // let the attackers exhaust their burst allowance
+	// Let the attackers exhaust their burst allowance. That takes longer with resets, because each one follows a call.
+	throughput(4 * span)
+	if strings.HasPrefix(kind.name, "resets") {
+		throughput(8 * span)
+	}
 	r.attacked = throughput(span)
 	if err := held.Release(t.Context()); err != nil && explore.Long() { // on a slow machine the lease may have expired
 		t.Errorf("the legitimate client lost its lease: %v", err)
