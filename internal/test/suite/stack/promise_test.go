@@ -44,6 +44,13 @@ func (m moment) isLossy(group []string, l loss) bool {
 	})
 }
 
+// hasLossyLink reports whether packets get lost between a member and another one.
+func (m moment) hasLossyLink(member string) bool {
+	return slices.ContainsFunc(m.voters, func(other string) bool {
+		return m.link(member, other) == memnet.Lossy || m.link(other, member) == memnet.Lossy
+	})
+}
+
 // isConnectedMajority reports whether a majority runs and is connected, to each other and to the client.
 func (m moment) isConnectedMajority(group []string, client string) bool {
 	for _, a := range group {
@@ -125,6 +132,9 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 		total += max(paused-max(m.at, l.renewed), 0)
 		if i+1 < len(t) && m.isTransferring() && t[i+1].term != m.term { // renewals pause before the term ends
 			total += max(end-max(paused, end-detectTime, l.renewed), 0)
+		}
+		if total > 0 && m.leader != t[i-1].leader && m.hasLossyLink(m.leader) { // a follower may forward the renewal over that link
+			total += detectTime
 		}
 	}
 	return total
@@ -261,6 +271,8 @@ func TestPromise(t *testing.T) {
 		return moment{at: when, leader: leader, faults: faults, voters: []string{"n1", "n2", "n3"}}
 	}
 	forget := fault{kind: forgotten, host: "n1"}
+	lossyLink := fault{kind: lossy, cuts: []link{{"n1", "n2"}, {"n2", "n1"}}}
+	reelectedOverLossyLink := timeline{at(1*s, "n1", lossyLink), at(11*s, "n1", lossyLink, forget), at(12*s, "", lossyLink), at(13*s, "n1", lossyLink)}
 	joining := func(m moment) moment {
 		m.changing = "n4"
 		return m
@@ -294,6 +306,9 @@ func TestPromise(t *testing.T) {
 		}, 30 * s, false},
 		"the leader's connections are forgotten":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
 		"they are forgotten again in its next term": {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
+		"a follower has a lossy link, TTL 5 s":      {timeline{at(1*s, "n1", lossyLink)}, 5 * s, true},
+		"and the leader changes, TTL 5 s":           {reelectedOverLossyLink, 5 * s, false},
+		"and the leader changes, TTL 10 s":          {reelectedOverLossyLink, 10 * s, true},
 		"two members die":                           {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
 		"two members were down long before":         {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
 		"a member dies while another joins":         {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
