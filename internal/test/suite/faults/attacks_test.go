@@ -275,6 +275,7 @@ const flooding, renewing = "a flood", "renewals of the same leases"
 var saturating = []string{
 	flooding, renewing, "health checks", "unread small responses", "unread watches",
 	"trailing data after a request", "broken frames", "HTTP/1",
+	"pings", // gRPC closes the connection after a few, so the attacker keeps reconnecting
 }
 
 // checkHealth sends a health check without reading the response.
