@@ -36,7 +36,7 @@ func TestJavaSpringBoot(t *testing.T) {
 			d := deploy(t, jar)
 			running := d.nextRun(task{}) // it may be about to end, because it began before the second instance
 			current := d.nextRun(running)
-			for _, fault := range []func(task) task{d.failOver, d.breakLock, d.pause, d.terminate, d.kill} {
+			for _, fault := range []func(task) task{d.failOver, d.breakLock, d.pause, d.pauseInTransaction, d.terminate, d.kill} {
 				current = fault(current)
 			}
 			if n := d.count("SELECT count(*) FROM report_pages a JOIN report_pages b ON a.id < b.id AND a.token > b.token"); n != 0 {
@@ -62,11 +62,37 @@ func (d *deployment) breakLock(current task) task {
 	return next
 }
 
+// pause freezes an instance between two pages.
 func (d *deployment) pause(current task) task {
+	saved := d.saved(current)
+	process.Await(d.t, "the next page", func() bool { return d.saved(current) > saved })
 	check(d.t, proctest.Stop(current.on.Cmd.Process))
 	next := d.nextRun(current)
 	check(d.t, current.on.Cmd.Process.Signal(syscall.SIGCONT))
 	d.requireRejected("SIGSTOP", current)
+	return next
+}
+
+// pauseInTransaction freezes an instance while its transaction has locked the guard's row. The next run needs that row.
+func (d *deployment) pauseInTransaction(current task) task {
+	blocker, err := d.db.BeginTx(d.t.Context(), nil)
+	check(d.t, err)
+	_, err = blocker.ExecContext(d.t.Context(), "LOCK TABLE report_pages IN SHARE MODE")
+	check(d.t, err)
+	process.Await(d.t, "a blocked write", func() bool {
+		return d.count("SELECT count(*) FROM pg_locks WHERE relation = 'report_pages'::regclass AND NOT granted") > 0
+	})
+	check(d.t, proctest.Stop(current.on.Cmd.Process))
+	saved := d.saved(current)
+	check(d.t, blocker.Rollback())
+
+	next := d.nextRun(current)
+	check(d.t, current.on.Cmd.Process.Signal(syscall.SIGCONT))
+	process.Await(d.t, "the failed write", func() bool { return strings.Contains(current.on.log(), "PSQLException") })
+	if got := d.saved(current); got != saved {
+		d.t.Fatalf("SIGSTOP in a transaction: token %d saved %d pages, want %d", current.token, got, saved)
+	}
+	d.t.Logf("SIGSTOP in a transaction: token %d ended after page %d, and token %d took over", current.token, saved, next.token)
 	return next
 }
 
