@@ -22,8 +22,9 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/sqlfence"
-	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx"
-	_ "modernc.org/sqlite"             // driver "sqlite"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	_ "modernc.org/sqlite" // driver "sqlite"
 )
 
 // maxHold is how long one upload can block the others. It is short, so that you can watch it end.
@@ -86,8 +87,13 @@ func run(ctx context.Context, address, database string) error {
 
 func open(database string) (*sql.DB, sqlfence.Dialect, error) {
 	if strings.HasPrefix(database, "postgres://") || strings.HasPrefix(database, "postgresql://") {
-		db, err := sql.Open("pgx", database)
-		return db, sqlfence.PostgreSQL, err
+		config, err := pgx.ParseConfig(database)
+		if err != nil {
+			return nil, sqlfence.PostgreSQL, err
+		}
+		// Without this, an instance that freezes inside a guarded transaction blocks the next holder.
+		config.RuntimeParams["idle_in_transaction_session_timeout"] = "10s"
+		return stdlib.OpenDB(*config), sqlfence.PostgreSQL, nil
 	}
 	// The busy timeout makes writers wait for each other. WAL makes commits survive a power failure.
 	db, err := sql.Open("sqlite", database+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)")

@@ -31,6 +31,8 @@ async function increment(): Promise<void> {
 
 await database.connect();
 try {
+  // Without this, a worker that freezes inside a guarded transaction blocks the next holder.
+  await database.query("SET idle_in_transaction_session_timeout = '10s'");
   console.log("typescript is waiting for the lock");
   // Concurrent CREATE TABLE statements can fail, so they run under the lock too.
   await distlock.using(NAME, { wait: "1m" }, async () => {

@@ -35,6 +35,9 @@ def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> Non
 
 def main() -> None:
     with distlock.Client.from_env() as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
+        # Without this, a worker that freezes inside a guarded transaction blocks the next holder.
+        database.execute("SET idle_in_transaction_session_timeout = '10s'")
+        database.commit()
         print("python is waiting for the lock", flush=True)
         with client.lock(NAME, wait=60):  # concurrent CREATE TABLE statements can fail
             database.execute(SCHEMA)
