@@ -92,8 +92,11 @@ func open(database string) (*sql.DB, sqlfence.Dialect, error) {
 			return nil, sqlfence.PostgreSQL, err
 		}
 		// Without this, an instance that freezes inside a guarded transaction blocks the next holder.
-		config.RuntimeParams["idle_in_transaction_session_timeout"] = "10s"
-		return stdlib.OpenDB(*config), sqlfence.PostgreSQL, nil
+		setTimeout := func(ctx context.Context, conn *pgx.Conn) error {
+			_, err := conn.Exec(ctx, "SET idle_in_transaction_session_timeout = '10s'")
+			return err
+		}
+		return stdlib.OpenDB(*config, stdlib.OptionAfterConnect(setTimeout)), sqlfence.PostgreSQL, nil
 	}
 	// The busy timeout makes writers wait for each other. WAL makes commits survive a power failure.
 	db, err := sql.Open("sqlite", database+"?_pragma=busy_timeout(10000)&_pragma=journal_mode(WAL)")
