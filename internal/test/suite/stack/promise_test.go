@@ -130,7 +130,8 @@ func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
 			p.ended = end
 		}
 		total += max(paused-max(m.at, l.renewed), 0)
-		if i+1 < len(t) && m.isTransferring() && t[i+1].term != m.term { // renewals pause before the term ends
+		mayHandOver := m.isTransferring() || (m.leader != "" && m.hasMuchSlowerDisk(m.leader))
+		if i+1 < len(t) && mayHandOver && t[i+1].term != m.term { // renewals pause before the term ends
 			total += max(end-max(paused, end-detectTime, l.renewed), 0)
 		}
 		if total > 0 && m.leader != t[i-1].leader && m.hasLossyLink(m.leader) { // a follower may forward the renewal over that link
@@ -239,14 +240,19 @@ func (m moment) isTransferring() bool {
 // mayReplace reports whether a fault or an operator gives the cluster a reason to replace a leader.
 func (m moment) mayReplace(leader string, group []string) bool {
 	wasDisconnected := slices.ContainsFunc(group, func(member string) bool { return m.has(member, forgotten) })
+	isInGroup := slices.Contains(group, leader) && m.isConnectedMajority(group, leader)
+	return !isInGroup || m.isTransferring() || wasDisconnected || m.hasMuchSlowerDisk(leader)
+}
+
+// hasMuchSlowerDisk reports whether a majority has much faster disks, so that a leader transfers its role unasked.
+func (m moment) hasMuchSlowerDisk(leader string) bool {
 	muchFaster := 0
 	for _, member := range append(slices.Clone(m.voters), m.changing) {
 		if member != "" && !m.isDown(member) && 2*m.syncTime(member) < m.syncTime(leader) {
 			muchFaster++
 		}
 	}
-	isInGroup := slices.Contains(group, leader) && m.isConnectedMajority(group, leader)
-	return !isInGroup || m.isTransferring() || wasDisconnected || muchFaster > len(m.voters)/2
+	return muchFaster > len(m.voters)/2
 }
 
 func subsets(list []string) (all [][]string) {
@@ -318,6 +324,29 @@ func TestPromise(t *testing.T) {
 	} {
 		faults := append(timeline{at(0, "n1")}, row.changes...)
 		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s}); got != row.promised {
+			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
+		}
+	}
+}
+
+// The faults begin at 1 s, the last renewal is sent at 10 s, and n1's term ends just before the deadline of distlock run.
+func TestPromiseCountsThePauseBeforeATransfer(t *testing.T) {
+	for name, row := range map[string]struct {
+		cause    fault
+		promised bool
+	}{
+		"an operator transfers":     {fault{kind: transfer, host: "n2"}, false},
+		"the leader's disk is slow": {fault{kind: unevenDisks, syncs: map[string]time.Duration{"n1": slowSync}}, false},
+		"a follower's disk is slow": {fault{kind: unevenDisks, syncs: map[string]time.Duration{"n3": slowSync}}, true},
+	} {
+		voters := []string{"n1", "n2", "n3"}
+		faults := timeline{
+			{leader: "n1", voters: voters},
+			{at: time.Second, leader: "n1", voters: voters, faults: []fault{row.cause}},
+			{at: 12500 * time.Millisecond, term: 1, voters: voters, faults: []fault{row.cause}},
+		}
+		lost := loss{client: "holder", ttl: 5 * time.Second, renewed: 10 * time.Second, isRun: true}
+		if got := isPromised(faults, lost); got != row.promised {
 			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
 		}
 	}
