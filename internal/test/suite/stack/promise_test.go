@@ -152,6 +152,10 @@ func (t timeline) justify(p *pause, group []string, l loss) {
 		if f.kind == forgotten && delay > 0 { // the search for a connection comes on top of an election
 			delay += min(p.time, detectTime)
 		}
+		hitsFollower := f.host != m.leader && slices.Contains(m.voters, f.host)
+		if f.kind == forgotten && hitsFollower && p.ended > l.renewed { // it may be forwarding the renewal, and gets time for that
+			delay = max(delay, l.ttl/3)
+		}
 		p.extendTo(delay, syncs)
 	}
 	slowsDown := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > before.syncTime(member) })
@@ -277,6 +281,7 @@ func TestPromise(t *testing.T) {
 		return moment{at: when, leader: leader, faults: faults, voters: []string{"n1", "n2", "n3"}}
 	}
 	forget := fault{kind: forgotten, host: "n1"}
+	forgottenInTurn := timeline{at(11*s, "n1", forget), at(11*s, "n1"), at(12*s, "n1", fault{kind: forgotten, host: "n2"})}
 	lossyLink := fault{kind: lossy, cuts: []link{{"n1", "n2"}, {"n2", "n1"}}}
 	reelectedOverLossyLink := timeline{at(1*s, "n1", lossyLink), at(11*s, "n1", lossyLink, forget), at(12*s, "", lossyLink), at(13*s, "n1", lossyLink)}
 	joining := func(m moment) moment {
@@ -312,6 +317,8 @@ func TestPromise(t *testing.T) {
 		}, 30 * s, false},
 		"the leader's connections are forgotten":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
 		"they are forgotten again in its next term": {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
+		"a follower's are forgotten next, TTL 5 s":  {forgottenInTurn, 5 * s, false},
+		"a follower's are forgotten next, TTL 10 s": {forgottenInTurn, 10 * s, true},
 		"a follower has a lossy link, TTL 5 s":      {timeline{at(1*s, "n1", lossyLink)}, 5 * s, true},
 		"and the leader changes, TTL 5 s":           {reelectedOverLossyLink, 5 * s, false},
 		"and the leader changes, TTL 10 s":          {reelectedOverLossyLink, 10 * s, true},
