@@ -17,6 +17,7 @@ var Releases = []Version{
 	{"ba02cb0", 11},
 	{"c457b218", 12},
 	{"75a8ad42", 13},
+	{"4ef5f439", 13},
 }
 
 // The first release that has each part.
