@@ -6,14 +6,15 @@ import "github.com/hashicorp/raft"
 type pipeline struct {
 	raft.AppendPipeline
 	transport *transport
+	follower  raft.ServerID
 	responses chan raft.AppendFuture
 	closed    chan struct{}
 	forwarded chan struct{} // closed when forward has returned
 }
 
-func newPipeline(t *transport, network raft.AppendPipeline) *pipeline {
+func newPipeline(t *transport, follower raft.ServerID, network raft.AppendPipeline) *pipeline {
 	p := &pipeline{
-		AppendPipeline: network, transport: t,
+		AppendPipeline: network, transport: t, follower: follower,
 		responses: make(chan raft.AppendFuture), closed: make(chan struct{}), forwarded: make(chan struct{}),
 	}
 	go p.forward()
@@ -22,7 +23,7 @@ func newPipeline(t *transport, network raft.AppendPipeline) *pipeline {
 
 // AppendEntries implements raft.AppendPipeline.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.transport.prepare(args); err != nil {
+	if err := p.transport.prepare(p.follower, args); err != nil {
 		return nil, err
 	}
 	return p.AppendPipeline.AppendEntries(args, resp)

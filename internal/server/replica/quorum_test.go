@@ -69,6 +69,25 @@ func TestRefusalWithoutMajorityAdvisesNoRemoval(t *testing.T) {
 	})
 }
 
+// TestLeaderFailsDuringRemoval lets a leader reach only the voter that it removes, and then fail. The
+// other three are a majority with and without that voter.
+func TestLeaderFailsDuringRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 4)
+		old := s.leader()
+		others := s.others(old)
+		removed := s.nodes[others[0]]
+		s.net.set(true, bothDirections(old.nodeID, others[1:]...)...)
+		old.raft.RemoveServer(removed.self, 0, 0)
+		time.Sleep(100 * time.Millisecond)
+		if contains(old.servers(), removed.self) {
+			t.Fatal("the removal has not begun")
+		}
+		s.kill(old)
+		elapsed.AtMost(t, 3*time.Second, "the failover", func() { acquire(t, s.leader().Replica, 0) })
+	})
+}
+
 // pausingSink delays raft's loop after it has sent new entries. Its metrics are the only hook at that point.
 type pausingSink struct{ metrics.BlackholeSink }
 

@@ -86,7 +86,7 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 		if err := t.waitUntilReachable(id, args.Term); err != nil {
 			return err
 		}
-		if err := t.prepare(args); err != nil {
+		if err := t.prepare(id, args); err != nil {
 			return err
 		}
 	}
@@ -103,15 +103,23 @@ func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	return t.waitForOwnCopy(args, resp)
 }
 
-// prepare limits a replication message, or fails if it must not be sent. Raft keeps building messages
-// for a moment after its term has ended, from a log that the next leader may be rewriting.
-func (t *transport) prepare(args *raft.AppendEntriesRequest) error {
-	if t.hasLeft(args.Term) {
+// prepare limits a replication message, or fails if it must not be sent.
+func (t *transport) prepare(follower raft.ServerID, args *raft.AppendEntriesRequest) error {
+	if !t.replicatesTo(follower, args.Term) {
 		return errObsolete
 	}
 	limitEntries(args)
 	limitCommit(args)
 	return t.checkDisk()
+}
+
+// replicatesTo reports whether this node may send a term's entries to a follower. Raft would send them in two more cases:
+//
+//   - For a moment after its term has ended, from a log that the next leader may be rewriting.
+//   - To a member that is being removed. If only that member got the entry that removes it, it would neither campaign
+//     nor vote for the others, whose majority still counts it. It learns of its removal through watchdog instead.
+func (t *transport) replicatesTo(follower raft.ServerID, term uint64) bool {
+	return !t.hasLeft(term) && contains(t.node.servers(), follower)
 }
 
 // hasLeft reports whether this node no longer leads in a term.
@@ -234,7 +242,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, address raft.ServerA
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(t, p), nil
+	return newPipeline(t, id, p), nil
 }
 
 // reachableAgain returns a channel that is closed when an unreachable follower responds; nil if
@@ -259,7 +267,7 @@ func (t *transport) waitUntilReachable(id raft.ServerID, term uint64) error {
 		case <-t.node.peers.Context().Done():
 			return net.ErrClosed
 		case <-time.After(50 * time.Millisecond):
-			if t.hasLeft(term) || !contains(t.node.servers(), id) {
+			if !t.replicatesTo(id, term) {
 				return errObsolete
 			}
 		}

@@ -51,14 +51,16 @@ func TestFormerLeaderCommitsOnlyComparedEntries(t *testing.T) {
 // TestMessagesAreLimitedBeforeSending checks what protects a follower that runs an older build.
 func TestMessagesAreLimitedBeforeSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newCluster(t, 3, nil).leader()
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		follower := c.nodes[c.others(l)[0]].self
 		large := &raft.Log{Data: make([]byte, maxAppendBytes)}
 		message := &raft.AppendEntriesRequest{Term: l.Term(), PrevLogEntry: 10, Entries: []*raft.Log{large, large}, LeaderCommitIndex: 12}
-		if err := l.transport.prepare(message); err != nil || message.LeaderCommitIndex != 11 {
+		if err := l.transport.prepare(follower, message); err != nil || message.LeaderCommitIndex != 11 {
 			t.Errorf("commit index = %d, %v; want 11, the last entry that is sent", message.LeaderCommitIndex, err)
 		}
 		message.Term--
-		if err := l.transport.prepare(message); !errors.Is(err, errObsolete) {
+		if err := l.transport.prepare(follower, message); !errors.Is(err, errObsolete) {
 			t.Errorf("a message of an earlier term = %v, want errObsolete", err)
 		}
 	})
