@@ -52,6 +52,85 @@ func TestChangeMustPreserveQuorum(t *testing.T) {
 	})
 }
 
+// TestHungDiskDoesNotCountInChange checks changes whose new majority would need a member that responds, but stores
+// nothing. Removing that member itself must work, even if it is needed for the current majority.
+func TestHungDiskDoesNotCountInChange(t *testing.T) {
+	for name, hungFor := range map[string]time.Duration{"idle": 0, "in a write": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newDiskScene(t, 3)
+				l := s.leader()
+				others := s.others(l)
+				hung, healthy := others[0], others[1]
+				s.disks[hung].Set(hangs)
+				if hungFor > 0 {
+					acquire(t, l.Replica, 0)
+					time.Sleep(hungFor)
+				}
+				wantRefusal(t, l.RemoveMember(healthy), "not being stored on "+hung)
+				if err := l.RemoveMember(hung); err != nil {
+					t.Fatalf("removing the hung member = %v", err)
+				}
+				s.disks[healthy].Set(hangs)
+				if err := l.RemoveMember(healthy); err != nil {
+					t.Fatalf("removing the hung one of two members = %v", err)
+				}
+				acquire(t, l.Replica, 1)
+			})
+		})
+	}
+}
+
+func TestHungLearnerIsNotPromotedIntoMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 2)
+		l := s.leader()
+		s.kill(s.addVoter("n3"))
+		s.addLearner("n4")
+		s.disks["n4"].Set(hangs)
+		defer s.repairAll()
+		wantRefusal(t, l.PromoteMember("n4"), "not being stored on n4")
+		acquire(t, l.Replica, 0)
+	})
+}
+
+func TestSlowDisksCountInChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newDiskScene(t, 3)
+		l := s.leader()
+		s.setAll(3 * time.Second)
+		if err := l.RemoveMember(s.others(l)[0]); err != nil {
+			t.Errorf("RemoveMember = %v", err)
+		}
+	})
+}
+
+func wantRefusal(t *testing.T, err error, reason string) {
+	t.Helper()
+	if refusal, ok := errors.AsType[*lease.MemberError](err); !ok || !refusal.Temporary || !strings.Contains(refusal.Msg, reason) {
+		t.Fatalf("change = %v, want a temporary refusal with %q", err, reason)
+	}
+}
+
+// addLearner starts a new member, and waits until it has the leader's log.
+func (c *cluster) addLearner(name string) *node {
+	c.t.Helper()
+	n := c.start(Config{NodeID: name, PeerAddress: memnet.Address(), Join: true})
+	leader := c.leader()
+	if _, err := leader.AddMember(n.MemberID(), n.cfg.PeerAddress, ""); err != nil {
+		c.t.Fatal(err)
+	}
+	eventually(c.t, name+" catches up", func() bool { return n.raft.AppliedIndex() >= leader.raft.LastIndex() })
+	return n
+}
+
+func (c *cluster) addVoter(name string) *node {
+	c.t.Helper()
+	n := c.addLearner(name)
+	eventually(c.t, name+" votes", func() bool { return c.leader().PromoteMember(name) == nil })
+	return n
+}
+
 // TestRefusalWithoutMajorityAdvisesNoRemoval checks the advice of a leader that has not yet noticed that it has lost its majority.
 func TestRefusalWithoutMajorityAdvisesNoRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
