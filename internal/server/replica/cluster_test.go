@@ -353,32 +353,24 @@ func TestNoLeaderWarningNamesMissingMembers(t *testing.T) {
 }
 
 // TestLearnerDoesNotCountInConfirm checks that a learner's response does not count as a vote.
+// TestLearnerDoesNotCountInConfirm has two learners, so that they and the leader are a majority of all members.
 func TestLearnerDoesNotCountInConfirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		l := c.leader()
-		learner := c.start(Config{NodeID: "n4", PeerAddress: memnet.Address(), Join: true})
-		if _, err := l.AddMember("n4", learner.cfg.PeerAddress, ""); err != nil {
-			t.Fatal(err)
-		}
+		voters := c.others(l)
+		learners := []*node{c.addLearner("n4"), c.addLearner("n5")}
 		acquire(t, l.Replica, 0)
 		c.waitConverged(l)
-		if role := learner.Role(); role != lease.RoleLearner {
-			t.Fatalf("n4 is a %q", role)
-		}
 		term := l.reportedState().Term
-		var voters []string
-		for _, id := range c.others(l) {
-			if id != "n4" {
-				voters = append(voters, id)
+		c.net.set(true, bothDirections(l.nodeID, voters...)...)
+		for _, learner := range learners {
+			if _, err := l.peers.About(learner.endpoint(), 5*time.Second); err != nil || learner.Role() != lease.RoleLearner {
+				t.Fatalf("%s is a %q, and its response is %v; want a reachable learner", learner.nodeID, learner.Role(), err)
 			}
 		}
-		c.net.set(true, bothDirections(l.nodeID, voters...)...)
-		if about, err := l.peers.About(learner.endpoint(), 5*time.Second); err != nil || about.GetNodeId() != string(learner.self) {
-			t.Fatalf("the learner should be reachable: %v", err)
-		}
 		if err := l.confirm(term); !errors.Is(err, lease.ErrNotLeader) {
-			t.Errorf("the leader confirmed with only a learner: %v", err)
+			t.Errorf("the leader confirmed with only learners: %v", err)
 		}
 		c.net.set(false, bothDirections(l.nodeID, voters...)...)
 		c.waitConverged(c.leader())

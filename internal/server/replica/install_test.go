@@ -252,3 +252,46 @@ func TestEntriesAfterSnapshotAreAcceptedTwice(t *testing.T) {
 		}
 	})
 }
+
+// TestUncommittedEntriesAreNotSkipped sends a former leader a message that begins before its log does, and
+// that replaces its last entry.
+func TestUncommittedEntriesAreNotSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, withShortLog)
+		old := c.leader()
+		waitForLevel(t, old.Replica, machine.NewestLevel)
+		for i := range 20 {
+			acquire(t, old.Replica, i)
+		}
+		c.waitConverged(old)
+		snapshot, _ := takeSnapshot(t, old)
+		c.net.set(true, bothDirections(old.nodeID, c.others(old)...)...)
+		old.raft.Barrier(0)
+		next := c.leader(old.nodeID)
+		eventually(t, "the former leader steps down", func() bool { return old.raft.State() != raft.Leader })
+		first, _ := old.disk.FirstIndex()
+		replaced := old.raft.LastIndex()
+		if replaced <= snapshot.LastLogIndex || first < 2 {
+			t.Fatalf("the former leader has entries %d to %d, want a compacted log with an entry after %d", first, replaced, snapshot.LastLogIndex)
+		}
+
+		request := &raft.AppendEntriesRequest{RPCHeader: next.rpcHeader(), Term: next.Term(), PrevLogEntry: first - 1, PrevLogTerm: snapshot.LastLogTerm}
+		for index := first; index <= replaced; index++ {
+			entry := new(raft.Log)
+			if err := next.disk.GetLog(index, entry); err != nil {
+				t.Fatal(err)
+			}
+			request.Entries = append(request.Entries, entry)
+		}
+		third := c.third(old, next) // it delivers the message, so that the leader cannot repair the log first
+		c.net.set(false, bothDirections(old.nodeID, third.nodeID)...)
+		var response raft.AppendEntriesResponse
+		if err := third.transport.NetworkTransport.AppendEntries(old.self, old.target(), request, &response); err != nil || !response.Success {
+			t.Fatalf("AppendEntries = %+v, %v; want success", response, err)
+		}
+		if !old.disk.Contains(replaced, next.Term()) {
+			t.Errorf("the former leader acknowledged entry %d of term %d, but kept its own", replaced, next.Term())
+		}
+		c.healAll()
+	})
+}
