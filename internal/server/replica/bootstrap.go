@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -231,9 +232,15 @@ func (r *Replica) ForeignPeers() error {
 	if err := r.supersession.check(); err != nil || !r.hasPort() || r.ClusterID() == "" {
 		return err
 	}
+	var probes sync.WaitGroup
+	probes.Go(func() { r.reach.probe(without(r.servers(), r.self), time.Second) }) // a handshake stops this node if its cluster was replaced
+	list, replies := r.bootstrap.list, r.bootstrap.introduce(r.cfg.PeerAddress)
+	probes.Wait()
+	if err := r.life.Err(); err != nil {
+		return err
+	}
 	var foreign error
 	origins, _ := r.supersession.origins()
-	list, replies := r.bootstrap.list, r.bootstrap.introduce(r.cfg.PeerAddress)
 	for _, name := range slices.Sorted(maps.Keys(list)) {
 		switch reply, answered := replies[list[name]]; {
 		case name == r.nodeID:

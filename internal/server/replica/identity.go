@@ -45,8 +45,8 @@ type identity struct {
 	Diverged *DivergedError `json:"diverged,omitempty"`
 	Replaced *ReplacedError `json:"replaced,omitempty"`
 	Copied   *CopyError     `json:"copied,omitempty"`
-	// OutlivedBy is the leader that superseded this node. It keeps the node down until an
-	// operator recovers or restores the directory. Earlier builds store only that leader's peer
+	// OutlivedBy is the member that superseded this node. It keeps the node down until an
+	// operator recovers or restores the directory. Earlier builds store only that member's peer
 	// address, Outlived, and the time, OutlivedAt.
 	OutlivedBy *successor `json:"outlivedBy,omitempty"`
 	Outlived   string     `json:"outlived,omitempty"`

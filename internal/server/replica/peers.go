@@ -30,6 +30,12 @@ func (p peerHandler) AllowsLegacy() bool                { return p.cfg.Store.Lev
 func (p peerHandler) Leader() raft.ServerID             { return p.leader.get().id }
 func (p peerHandler) OnRemoved()                        { p.watchdog.suspectRemoval() }
 
+func (p peerHandler) Descent() peer.Descent { return p.supersession.descent() }
+func (p peerHandler) AnswerReplaced(h peer.Hello) *peer.Reply {
+	return p.supersession.answerReplaced(h)
+}
+func (p peerHandler) OnReplaced(reply peer.Reply) error { return p.supersession.stopAsReplaced(reply) }
+
 func (p peerHandler) OwnIndex() uint64 {
 	if latest := p.configuration(); contains(latest.Servers.Servers, p.self) {
 		return latest.Index
@@ -69,6 +75,9 @@ func (p peerHandler) OnOtherIncarnation(h peer.Hello) {
 	}
 }
 
+// introductionProbeTimeout leaves time to answer an introduction within its deadline.
+const introductionProbeTimeout = 500 * time.Millisecond
+
 // AnswerIntroduction describes this node to a node that is not a member, or is unsure whether it
 // still is. Unknown nodes get no reply.
 func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
@@ -81,15 +90,19 @@ func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
 	if !found && !sameCluster && h.Members[p.nodeID] != p.cfg.PeerAddress {
 		return nil
 	}
-	origins, yieldsTo := p.supersession.origins()
+	_, yieldsTo := p.supersession.origins()
 	reply := &peer.Reply{
 		ClusterID: p.ClusterID(), NodeID: p.self, History: true, Known: known.ID, At: string(known.Address),
-		Origins: origins, GivesWay: len(yieldsTo) > 0, TokensAbove: p.supersession.tokensAbove(), Members: peer.Addresses(c),
+		Descent: p.Descent(), GivesWay: len(yieldsTo) > 0, Members: peer.Addresses(c),
 	}
 	if sameCluster {
 		reply.Index, _ = p.IsMember(h.NodeID)
 	}
 	if h.Address != "" && p.leader.get().serving {
+		if found && known.ID != h.NodeID && string(known.Address) == h.Address {
+			// A recovered member does not start beside this leader. If this node must stop for it, both would be down.
+			_ = p.peers.Probe(peer.EndpointOf(known), introductionProbeTimeout)
+		}
 		reply.Leads = p.confirmer.confirmNow() == nil && p.dir.identity().OutlivedBy == nil
 	}
 	return reply

@@ -16,14 +16,16 @@ import (
 	"github.com/distlock/distlock/internal/server/replica/peer"
 )
 
-// supersession stops a node that was recovered or restored by mistake while its old cluster
-// still exists. One rule is checked at startup and once a second: if a known member leads the old
-// cluster, record that in the data directory and shut down. The node then stays down until an
-// operator intervenes, because the other members may only be offline and may still hold locks.
+// supersession stops one of two clusters that share a history, once they meet. The node records that in its data
+// directory, and stays down until an operator intervenes, because the other cluster may be offline at the next start.
 //
-// The rule applies while the node is alone and its history is younger than youngHistory. A cluster
+// While a recovered or restored node is alone and its history is younger than youngHistory, it may be a mistake. It then
+// checks at startup and once a second whether a known member leads the old cluster, and stops if so. A cluster
 // recovered from the old one counts as the old one. If the rule would stop both, only the one with
 // the lower tokens stops, because resources that have seen the higher tokens reject the lower.
+//
+// After that, the new cluster has replaced the old one. It says so in the handshake when an old member dials it, and
+// that member stops. The new cluster never calls the old one for this, because it may be a copy that was restored for a test.
 type supersession struct {
 	*core
 
@@ -64,6 +66,37 @@ func (s *supersession) tokensAbove() fence.Token {
 		return restored.TokensAbove
 	}
 	return 0
+}
+
+func (s *supersession) descent() peer.Descent {
+	origins, _ := s.origins()
+	return peer.Descent{Origins: origins, TokensAbove: s.tokensAbove()}
+}
+
+// descendsFromAny reports whether a cluster or one of its origins is in the list.
+func descendsFromAny(cluster string, descent peer.Descent, list []string) bool {
+	return slices.ContainsFunc(list, func(id string) bool { return id == cluster || slices.Contains(descent.Origins, id) })
+}
+
+// answerReplaced returns a reply if the caller's cluster shares this one's history and must stop, and otherwise nil.
+func (s *supersession) answerReplaced(h peer.Hello) *peer.Reply {
+	origins, yieldsTo := s.origins()
+	related := h.ClusterID != s.clusterID() && descendsFromAny(h.ClusterID, h.Descent, origins)
+	wins := s.tokensAbove() > h.TokensAbove && !descendsFromAny(h.ClusterID, h.Descent, yieldsTo)
+	if !related || !wins {
+		return nil
+	}
+	known, _ := peer.Find(s.configuration().Servers, peer.Name(h.NodeID))
+	return &peer.Reply{ClusterID: s.clusterID(), NodeID: s.self, Address: s.cfg.PeerAddress, Known: known.ID, Descent: s.descent()}
+}
+
+// stopAsReplaced stops this node after a reply from answerReplaced, and returns the reason.
+func (s *supersession) stopAsReplaced(reply peer.Reply) error {
+	by := s.successorAt(reply.Address, reply)
+	by.Rebuilt = true
+	err := by.supersededError(s.dir)
+	s.dir.exclude(err, by.record)
+	return err
 }
 
 // outranks reports whether the node that sent a reply will stop for this one.
@@ -109,7 +142,7 @@ func (s *supersession) check() error {
 	}
 	members, addresses := s.knownMembers()
 	for address, reply := range s.peers.IntroduceAll(addresses, peer.Hello{Members: members, Address: cmp.Or(s.cfg.PeerAddress, s.nodeID)}) {
-		related := slices.ContainsFunc(append(reply.Origins, reply.ClusterID), func(id string) bool { return slices.Contains(yieldsTo, id) })
+		related := descendsFromAny(reply.ClusterID, reply.Descent, yieldsTo)
 		if reply.ClusterID == s.clusterID() || !related || s.outranks(reply) {
 			continue
 		}
@@ -123,7 +156,7 @@ func (s *supersession) check() error {
 			// lock, and the other may have seen that and be stopping. Once OutlivedBy is set, this
 			// node no longer claims to lead.
 			if stays = s.outranks(reply); !stays {
-				id.Outlived, id.OutlivedAt, id.OutlivedBy = address, time.Now(), by
+				by.record(id)
 			}
 		})
 		if !stays {
@@ -145,12 +178,17 @@ type successor struct {
 	ClusterID string        `json:"clusterId"`
 	NodeID    raft.ServerID `json:"nodeId"`
 	Address   string        `json:"address"`
-	Known     raft.ServerID `json:"known,omitempty"` // the member that has this node's name there
-	Lower     bool          `json:"lower,omitempty"` // its tokens begin lower than this node's
+	Known     raft.ServerID `json:"known,omitempty"`   // the member that has this node's name there
+	Lower     bool          `json:"lower,omitempty"`   // its tokens begin lower than this node's
+	Rebuilt   bool          `json:"rebuilt,omitempty"` // it was recovered or restored later than this node's
 }
 
 func (s *supersession) successorAt(address string, reply peer.Reply) *successor {
-	return &successor{reply.ClusterID, reply.NodeID, address, reply.Known, s.tokensAbove() > reply.TokensAbove}
+	return &successor{ClusterID: reply.ClusterID, NodeID: reply.NodeID, Address: address, Known: reply.Known, Lower: s.tokensAbove() > reply.TokensAbove}
+}
+
+func (s *successor) record(id *identity) {
+	id.Outlived, id.OutlivedAt, id.OutlivedBy = s.Address, time.Now(), s
 }
 
 func (s *successor) clusterError() error {
@@ -161,6 +199,10 @@ func (s *successor) clusterError() error {
 // options.
 func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
+	if s.Rebuilt {
+		return permanentErrorf("data directory %s belongs to cluster %s, but %w, which has replaced it through a recovery or restore: "+
+			"this member must not grant the same locks, so it will not start again; to add it to the new cluster, %s", d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
+	}
 	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
 		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
 		d.path, cluster, s.clusterError(), cluster, d.path, s.rejoinAdvice(d))

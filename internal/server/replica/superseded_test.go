@@ -327,32 +327,6 @@ func TestRestoredMemberIgnoresLeaderlessCluster(t *testing.T) {
 	})
 }
 
-// TestGrownClusterIsNotSuperseded checks that the old cluster neither stops a recovered cluster
-// that has added members nor prevents its members from starting.
-func TestGrownClusterIsNotSuperseded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, _, configs := recoveredMembers(t, "n1")
-		n1 := c.start(configs["n1"])
-		leader := c.leader()
-		n4 := c.start(Config{NodeID: "n4", PeerAddress: memnet.Address(), Join: true})
-		if _, err := leader.AddMember(n4.MemberID(), n4.cfg.PeerAddress, ""); err != nil {
-			t.Fatal(err)
-		}
-		eventually(t, "n4 votes", func() bool { return leader.PromoteMember("n4") == nil })
-		n2 := c.start(configs["n2"])
-		n3 := c.start(configs["n3"])
-		eventually(t, "the old cluster has a leader", func() bool { return n2.reportedState().Leader || n3.reportedState().Leader })
-		if err := n1.supersession.check(); err != nil {
-			t.Error(err)
-		}
-		c.stop(n1)
-		n1 = c.start(configs["n1"])
-		if err := n1.ForeignPeers(); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
 // TestHigherTokensWinSupersession checks that when two members are recovered separately, the one
 // with the higher tokens continues.
 func TestHigherTokensWinSupersession(t *testing.T) {

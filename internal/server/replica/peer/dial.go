@@ -12,8 +12,8 @@ import (
 )
 
 // Dial connects to a member, first at its address in Config.Moved if it has one. It also tries the
-// member's Hint. Errors: *OtherClusterError, *RemovedError, *WrongNodeError, ErrLegacy, that of
-// Node.OnStale, and network errors.
+// member's Hint. Errors: *OtherClusterError, *RemovedError, *WrongNodeError, ErrLegacy, those of
+// Node.OnStale and Node.OnReplaced, and network errors.
 func (n *Network) Dial(ctx context.Context, to Endpoint, kind Kind) (net.Conn, error) {
 	if moved := n.cfg.Moved[Name(to.ID)]; moved != "" && moved != to.Address {
 		if conn, err := n.dialAt(ctx, Endpoint{to.ID, moved}, kind); err == nil {
@@ -49,7 +49,7 @@ func (n *Network) hello(to Endpoint) Hello {
 	node := n.cfg.Node
 	return Hello{
 		ClusterID: node.ClusterID(), To: to.ID, Start: n.cfg.Start, Address: n.cfg.Address,
-		Index: node.OwnIndex(), Joining: len(node.Configuration().Servers) == 0,
+		Index: node.OwnIndex(), Joining: len(node.Configuration().Servers) == 0, Descent: node.Descent(),
 	}
 }
 
@@ -64,6 +64,8 @@ func (n *Network) checkResponse(to Endpoint, r *response) (_ net.Conn, err error
 		}
 	case answer == answerStranger:
 		err = &OtherClusterError{Endpoint{reply.NodeID, to.Address}, reply.ClusterID}
+	case answer == answerReplaced && reply.Address == to.Address: // stale DNS may lead to a copy that was restored for other uses
+		err = node.OnReplaced(reply)
 	case reply.NodeID != to.ID: // another node's verdict on this one does not count
 		err = &WrongNodeError{to}
 	case answer == AnswerMember:
@@ -151,9 +153,14 @@ func (n *Network) exchange(r *response, address string, kind Kind, h Hello) erro
 		return err
 	}
 	if id := r.reply.NodeID; id != "" && r.answer != answerStranger {
-		verified := n.verify(id, r.conn, address)
-		if kind == KindIntroduce {
+		var verified bool
+		switch {
+		case kind == KindIntroduce:
 			verified = n.verifyIntroduction(id, r.conn, address, h.Address != "")
+		case r.answer == answerReplaced: // this node's list of members does not apply to the other cluster
+			verified = verifyName(Name(id), r.conn, address, nil)
+		default:
+			verified = n.verify(id, r.conn, address)
 		}
 		if !verified {
 			return fmt.Errorf("the server at %s claims to be %s, but %w", address, Name(id), errWrongName)

@@ -41,6 +41,7 @@ const (
 	answerRemoved  = 'x' // the caller is not a member
 	answerOther    = 'o' // the callee is not the member that the caller wants
 	answerStale    = 'd' // the callee has seen a later start of the caller
+	answerReplaced = 'n' // the callee's cluster has replaced the caller's
 )
 
 // Hello names both ends of a connection. Builds without incarnations send and read only the
@@ -60,6 +61,13 @@ type Hello struct {
 	Index uint64 `json:"index,omitempty"`
 	// Hinted means that the caller has dialed a Hint, not the callee's peer address.
 	Hinted bool `json:"hinted,omitempty"`
+	Descent
+}
+
+// Descent says where a restored or recovered cluster comes from. It is empty for other clusters.
+type Descent struct {
+	Origins     []string    `json:"origins,omitempty"`     // the clusters that it descends from
+	TokensAbove fence.Token `json:"tokensAbove,omitempty"` // where its tokens begin; 0 until it is in use
 }
 
 // Send starts a handshake.
@@ -80,11 +88,10 @@ type Reply struct {
 	Known   raft.ServerID     `json:"known,omitempty"`   // the member that has the caller's name
 	At      string            `json:"at,omitempty"`      // that member's address
 	Leads   bool              `json:"leads,omitempty"`   // a quorum has just confirmed the callee as leader
-	// For a restored or recovered cluster: the clusters that it descends from, whether it
-	// would shut down for one of them, and where its tokens begin.
-	Origins     []string    `json:"origins,omitempty"`
-	GivesWay    bool        `json:"givesWay,omitempty"`
-	TokensAbove fence.Token `json:"tokensAbove,omitempty"`
+	Descent
+	GivesWay bool `json:"givesWay,omitempty"` // the callee would shut down for one of its origins
+	// Address is the callee's peer address, if its cluster has replaced the caller's. Known and Descent are then set too.
+	Address string `json:"address,omitempty"`
 }
 
 // OtherClusterError indicates that the node at an address belongs to another cluster.

@@ -175,15 +175,7 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 	case legacy && !node.AllowsLegacy():
 		return 0, reply
 	case !legacy && h.To != self:
-		if Name(h.To) == Name(self) && !h.Hinted {
-			if n.firstTime("sought by " + string(h.NodeID)) {
-				logger.Warn("rejected a member that expects this one to have a different data directory", caller, zap.String("cluster", h.ClusterID))
-			}
-			if n.verify(h.NodeID, conn, "") {
-				node.OnOtherIncarnation(h)
-			}
-		}
-		return answerOther, reply
+		return n.rejectMisdirected(h, conn)
 	case h.ClusterID != "" && cluster != "" && h.ClusterID != cluster:
 		if n.firstTime("of " + h.ClusterID + " " + string(h.NodeID)) {
 			logger.Warn("rejected a peer from another cluster", caller, zap.String("cluster", h.ClusterID))
@@ -213,6 +205,29 @@ func (n *Network) checkHello(h Hello, conn net.Conn) (answer byte, reply Reply) 
 		return 0, reply
 	}
 	return AnswerMember, Reply{ClusterID: cluster, NodeID: self, Start: n.cfg.Start}
+}
+
+// rejectMisdirected answers a caller that expects another member at this address.
+func (n *Network) rejectMisdirected(h Hello, conn net.Conn) (answer byte, reply Reply) {
+	node, logger := n.cfg.Node, n.cfg.Logger.With(zap.String("node", Name(h.NodeID)), zap.String("cluster", h.ClusterID))
+	if h.Hinted {
+		return answerOther, reply
+	}
+	if replaced := node.AnswerReplaced(h); replaced != nil {
+		if n.firstTime("replaced " + string(h.NodeID)) {
+			logger.Warn("rejected a member of a cluster that this one has replaced; make sure that it stops")
+		}
+		return answerReplaced, *replaced
+	}
+	if Name(h.To) == Name(n.cfg.Self) {
+		if n.firstTime("sought by " + string(h.NodeID)) {
+			logger.Warn("rejected a member that expects this one to have a different data directory")
+		}
+		if n.verify(h.NodeID, conn, "") {
+			node.OnOtherIncarnation(h)
+		}
+	}
+	return answerOther, reply
 }
 
 // isNewMember reports whether a caller was added after this node's configuration at index. This node

@@ -47,6 +47,8 @@ type Node interface {
 	IsMember(id raft.ServerID) (index uint64, ok bool)
 	// OwnIndex returns the index of the latest configuration, or 0 if this node is not in it.
 	OwnIndex() uint64
+	// Descent says where the node's cluster comes from.
+	Descent() Descent
 	// Leader returns the leader that this node follows, or "".
 	Leader() raft.ServerID
 	// AllowsLegacy reports whether members may still run builds without incarnations.
@@ -54,6 +56,10 @@ type Node interface {
 
 	// AnswerIntroduction returns the reply to an introduction, or nil to send none.
 	AnswerIntroduction(Hello) *Reply
+	// AnswerReplaced returns the reply for a caller whose cluster this node's has replaced, and nil for any other.
+	AnswerReplaced(Hello) *Reply
+	// OnReplaced reports such a reply from a member's address. It returns the error for Dial.
+	OnReplaced(Reply) error
 	// OnOtherIncarnation reports a caller that expects this node's name with another data
 	// directory.
 	OnOtherIncarnation(Hello)
