@@ -232,7 +232,7 @@ func memberCommand(use, short, example string, args cobra.PositionalArgs, do fun
 }
 
 func clusterAddCommand() *cobra.Command {
-	return memberCommand("add ID PEER-ADDRESS", "Add a waiting server as a learner, or update a member's address",
+	cmd := memberCommand("add ID PEER-ADDRESS", "Add a waiting server as a learner, or update a member's address",
 		"  distlock cluster add n2 10.0.0.2:50052", cmdline.ExactArgs("ID", "PEER-ADDRESS"),
 		func(ctx context.Context, c *client.Client, args []string) (string, error) {
 			if _, _, err := net.SplitHostPort(args[1]); err != nil {
@@ -240,6 +240,11 @@ func clusterAddCommand() *cobra.Command {
 			}
 			return fmt.Sprintf("%s at %s is now a member", args[0], args[1]), c.Admin().AddMember(ctx, args[0], args[1])
 		})
+	cmd.Long = `Add a waiting server as a learner, or update a member's address.
+
+To replace a lost member, remove it before you add the new one. Otherwise, the
+majority grows, and the cluster stops granting locks if the new member fails.`
+	return cmd
 }
 
 func clusterPromoteCommand() *cobra.Command {

@@ -507,8 +507,18 @@ func (r *Report) checkMembers(servers map[string]*Server) {
 		r.add(Fine, Cluster, "leader", "", "%s", r.Leader)
 	}
 	if voters > 0 && voters%2 == 0 {
-		r.add(Hint, Cluster, "voters", "add a voter, or remove one with distlock cluster remove ID", "%d voters tolerate no more failures than %d", voters, voters-1)
+		r.add(Hint, Cluster, "voters", r.evenVotersAdvice(), "%d voters tolerate no more failures than %d", voters, voters-1)
 	}
+}
+
+// evenVotersAdvice puts a lost voter first, because it raises the majority without helping to reach it.
+func (r *Report) evenVotersAdvice() string {
+	for _, m := range r.Members {
+		if m.Role == "voter" && !m.Healthy && r.Leader != "" {
+			return "bring back " + m.ID + " or, if it is lost, run distlock cluster remove " + m.ID + " before you add a voter"
+		}
+	}
+	return "add a voter, or remove one with distlock cluster remove ID"
 }
 
 // reportNoLeader names the likely reason why there is no leader. stuckVoter is the only voter, if its

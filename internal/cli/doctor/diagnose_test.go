@@ -368,3 +368,19 @@ func TestAdviceForAnEndpointOfNoMember(t *testing.T) {
 		}
 	}
 }
+
+// TestLostVoterIsRemovedFirst covers an operator who has added a replacement beside a lost member.
+func TestLostVoterIsRemovedFirst(t *testing.T) {
+	for isLost, want := range map[bool]string{true: "run distlock cluster remove n3 before you add a voter", false: "add a voter, or remove one"} {
+		r := healthyReport()
+		if isLost {
+			cut(r, 2, 0, 1)
+			stop(r, 2, Unreachable)
+		}
+		r.Members = append(r.Members, client.Member{ID: "n4", Role: "voter", Healthy: true})
+		r.checkMembers(r.byNode())
+		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return strings.Contains(f.Do, want) }) {
+			t.Errorf("findings = %+v, want one that advises %q", r.Findings, want)
+		}
+	}
+}
