@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"go.etcd.io/bbolt"
@@ -32,6 +34,7 @@ type endTracker struct {
 
 	mu       sync.Mutex
 	end      End    // as stored on disk
+	inDoubt  bool   // the last save failed, so the disk has either its End or end
 	snapshot uint64 // the last entry in a snapshot
 }
 
@@ -40,14 +43,15 @@ func (k *endTracker) update(how func(*End)) error {
 	defer k.mu.Unlock()
 	next := k.end
 	how(&next)
-	if k.save == nil || next == k.end {
+	isStored := next == k.end && !k.inDoubt
+	if k.save == nil || isStored {
 		return nil
 	}
-	if err := k.save(next); err != nil {
-		return err
+	err := k.save(next)
+	if k.inDoubt = err != nil; !k.inDoubt {
+		k.end = next
 	}
-	k.end = next
-	return nil
+	return err
 }
 
 // raise records how far the log has grown. A failure only weakens the check at the next start.
@@ -111,8 +115,7 @@ func truncatedError(size, least int64) error {
 // newest segment.
 func checkSegments(dir string, state types.PersistentState, kept End) error {
 	for _, name := range append(Segments(dir), kept.Segment) {
-		var base, id uint64
-		if _, err := fmt.Sscanf(name, "%020d-%016x.wal", &base, &id); err == nil && id >= state.NextSegmentID { // a segment is listed before it is created
+		if id := segmentID(name); id >= int64(state.NextSegmentID) && !isAbandoned(dir, name, state, kept) { // a segment is listed before it is created
 			return &datadir.CorruptError{File: filepath.Join(dir, datadir.MetaFile), Err: fmt.Errorf("it is older than %s", name)}
 		}
 	}
@@ -134,6 +137,28 @@ func checkSegments(dir string, state types.PersistentState, kept End) error {
 			return &datadir.CorruptError{File: file, Err: truncatedError(info.Size(), least)}
 		case s.SealTime.IsZero() && info.Size() < int64(s.SizeLimit): // the process died while creating it
 			if err := os.Truncate(file, int64(s.SizeLimit)); err != nil {
+				return err
+			}
+		}
+	}
+	return removeAbandoned(dir, state, kept)
+}
+
+// isAbandoned reports whether an unlisted segment is left from a failed attempt to add it, after which an earlier build
+// wrote the previous list back. Such a file has the next ID, was never recorded in the End, and contains only zeros.
+func isAbandoned(dir, name string, state types.PersistentState, kept End) bool {
+	if segmentID(name) != int64(state.NextSegmentID) || name == kept.Segment || len(state.Segments) == 0 {
+		return false
+	}
+	content, err := os.ReadFile(filepath.Join(dir, name))
+	return err == nil && len(bytes.TrimLeft(content, "\x00")) == 0
+}
+
+// removeAbandoned removes the files that isAbandoned accepts, before their ID is used again.
+func removeAbandoned(dir string, state types.PersistentState, kept End) error {
+	for _, name := range Segments(dir) {
+		if isAbandoned(dir, name, state, kept) {
+			if err := fs.New().Delete(dir, name); err != nil {
 				return err
 			}
 		}

@@ -6,11 +6,31 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft-wal/fs"
+	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/distlock/distlock/internal/server/replica/datadir"
 	"github.com/distlock/distlock/internal/userfile"
 )
+
+// filer reports the failures that raft-wal does not return, because it rotates and deletes segments in the background.
+type filer struct {
+	*segment.Filer
+	failures *failures
+}
+
+// Create implements types.SegmentFiler.
+func (f filer) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
+	writer, err := f.Filer.Create(info)
+	return writer, f.failures.stop("add a log file", err)
+}
+
+// Delete implements types.SegmentFiler. The next start deletes a file that remains.
+func (f filer) Delete(baseIndex, id uint64) error {
+	err := f.Filer.Delete(baseIndex, id)
+	f.failures.warn("delete an old log file", err)
+	return err
+}
 
 // files is raft-wal's file system, changed to sync only the metadata needed to read the data
 // back. A segment's space is preallocated, so most syncs can skip writing timestamps to the file

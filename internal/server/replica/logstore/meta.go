@@ -13,7 +13,11 @@ import (
 
 // metaStore is raft-wal's types.MetaStore, on the library's own file and format. Unlike the
 // library's implementation, it can write several stable keys in one transaction.
-type metaStore struct{ db *bbolt.DB }
+type metaStore struct {
+	db       *bbolt.DB
+	failures *failures
+	nextID   uint64 // of the stored segment list
+}
 
 // syncsPerTransaction is how often bbolt syncs to commit.
 const syncsPerTransaction = 2
@@ -25,17 +29,27 @@ func (m *metaStore) Load(dir string) (types.PersistentState, error) {
 	if err := errors.Join(err, library.Close()); err != nil {
 		return state, err
 	}
+	m.nextID = state.NextSegmentID
 	m.db, err = bbolt.Open(filepath.Join(dir, metadb.FileName), 0o600, nil)
 	return state, err
 }
 
-// CommitState implements types.MetaStore.
+// CommitState implements types.MetaStore. If raft-wal 0.4.2 fails to create a segment that it has listed, it keeps
+// the old list in memory. A compaction would write that list back, which would then be older than the files.
 func (m *metaStore) CommitState(state types.PersistentState) error {
+	if err := m.failures.err(); err != nil {
+		return err
+	}
 	encoded, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
-	return m.put(metadb.MetaBucket, map[string][]byte{metadb.MetaKey: encoded})
+	err = m.put(metadb.MetaBucket, map[string][]byte{metadb.MetaKey: encoded})
+	if state.NextSegmentID == m.nextID { // a compaction
+		return err
+	}
+	m.nextID = state.NextSegmentID
+	return m.failures.stop("add a log file", err)
 }
 
 // GetStable implements types.MetaStore.

@@ -108,7 +108,7 @@ func TestPowerCut(t *testing.T) {
 				again.Dir = copied
 				least := acknowledged
 				for range 3 {
-					log, err := openWAL(again, new(metaStore), keep, newDebugLogger(zap.NewNop(), nil))
+					log, err := openWAL(again, &metaStore{failures: &failures{fail: func(err error) { t.Error(err) }}}, keep)
 					if err != nil {
 						t.Fatalf("write %d: %v", i, err)
 					}

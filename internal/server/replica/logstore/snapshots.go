@@ -3,6 +3,7 @@ package logstore
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,6 +44,16 @@ type snapshots struct {
 	failed   func(error)  // a snapshot could not be written
 	checkDir func() error // see Config.Held
 	saveVote func() error
+	warn     func(what string, err error)
+}
+
+// Open implements raft.SnapshotStore. Raft calls it to install a snapshot and to send one, and retries both forever.
+func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, content, err := s.SnapshotStore.Open(id)
+	if !errors.Is(err, os.ErrNotExist) { // a newer snapshot may have replaced it
+		s.warn("read snapshot "+id, err)
+	}
+	return meta, content, err
 }
 
 // Create implements raft.SnapshotStore.
@@ -57,6 +68,9 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, ser
 	if err == nil {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond, and names must be unique
 		sink, err = s.SnapshotStore.Create(version, index, term, servers, configIndex, t)
+		if err != nil {
+			s.removeUnfinished(term, index)
+		}
 	}
 	if err != nil {
 		s.failed(err)
@@ -67,6 +81,16 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, ser
 	datadir.Adopt(s.dir, dir)
 	return &watchedSink{SnapshotSink: sink, dir: dir,
 		finished: func() error { return s.finished(meta) }, failed: s.failed, checkDir: s.checkDir}, nil
+}
+
+// removeUnfinished removes the directory that raft's store leaves behind when Create fails. Each retry would add one.
+func (s *snapshots) removeUnfinished(term, index uint64) {
+	entries, _ := os.ReadDir(s.dir) // the next start removes what remains
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), fmt.Sprintf("%d-%d-", term, index)) && strings.HasSuffix(e.Name(), datadir.Unfinished) {
+			os.RemoveAll(filepath.Join(s.dir, e.Name()))
+		}
+	}
 }
 
 // watchedSink reports a failure to write a snapshot, and removes the partial files.

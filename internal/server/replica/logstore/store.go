@@ -6,7 +6,7 @@
 // Open compares the files with the End that was last recorded, and rejects a log that lacks
 // entries. StoreLogs returns once its entries are on the disk, except on a leader with other voters
 // (see backgroundWrite). A new term is written with the next vote or entry (see votes). The first failed
-// write stops the server. The package does not defend against a disk that acknowledges a sync and loses the data.
+// write stops the server, unless it belongs to a snapshot or a compaction (see failures). The package does not defend against a disk that acknowledges a sync and loses the data.
 package logstore
 
 import (
@@ -17,10 +17,12 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sort"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -79,9 +81,8 @@ type Store struct {
 	wal        *wal.WAL
 	meta       metaStore
 	Snapshots  raft.SnapshotStore
-	fail       func(error)
+	failures   failures
 	synced     func(time.Duration)
-	lastError  atomic.Pointer[string] // the last error that raft-wal logged without returning it
 	Members    Configurations
 	written    atomic.Int64 // approximate bytes since the last snapshot
 	sizes      entrySizes
@@ -117,14 +118,14 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Store{fail: fail, synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, voteInBackground: cfg.VoteInBackground, wrapVote: cfg.WrapVote}
+	d := &Store{synced: cfg.Synced, writeInBackground: cfg.WriteInBackground, voteInBackground: cfg.VoteInBackground, wrapVote: cfg.WrapVote}
 	d.opened, d.raftExited = time.Now(), make(chan struct{})
 	d.sizes.limit = int(cfg.TrailingEntries)
 	d.ends.save, d.ends.end, d.ends.snapshot = cfg.SaveEnd, cfg.End, snapshot.Index
 	d.snapshotsDir, d.snapshotFailed = filepath.Join(cfg.Dir, datadir.SnapshotsDir), cfg.SnapshotFailed
 	d.snapshot.Store(&snapshot)
-	logger := newDebugLogger(cfg.Logger.Named("wal"), &d.lastError)
-	d.wal, err = openWAL(cfg, &d.meta, d.ends.setNewest, logger)
+	d.failures.fail, d.failures.logger, d.meta.failures = fail, cfg.Logger, &d.failures
+	d.wal, err = openWAL(cfg, &d.meta, d.ends.setNewest)
 	if err != nil {
 		d.meta.Close()
 		return nil, err
@@ -141,7 +142,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	if cfg.WrapLog != nil {
 		d.LogStore = cfg.WrapLog(d.wal)
 	}
-	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, newDebugLogger(cfg.Logger.Named("snapshot"), nil))
+	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, Quiet(cfg.Logger.Named("snapshot")))
 	var list []*raft.SnapshotMeta
 	if err == nil {
 		list, err = files.List()
@@ -154,6 +155,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	datadir.Adopt(cfg.Dir, filepath.Join(cfg.Dir, datadir.MetaFile))
 	d.Snapshots = &snapshots{
 		SnapshotStore: files, dir: d.snapshotsDir, finished: d.onSnapshot, failed: cfg.SnapshotFailed, checkDir: cfg.Held, saveVote: d.saveVote,
+		warn: d.failures.warn,
 	}
 	for _, meta := range list {
 		d.Members.Add(meta.ConfigurationIndex, meta.Configuration)
@@ -182,7 +184,7 @@ func checkPermissions(dir string) error {
 }
 
 // openWAL opens the log. If raft-wal panics on damaged files, it returns a CorruptError.
-func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error, logger hclog.Logger) (w *wal.WAL, err error) {
+func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error) (w *wal.WAL, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // the segment list is memory-mapped
 	defer func() {
 		if p := recover(); p != nil {
@@ -198,8 +200,9 @@ func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error, logg
 		err = finishRotation(cfg)
 	}
 	if err == nil {
-		w, err = wal.Open(cfg.Dir, wal.WithLogger(logger), wal.WithSegmentSize(cfg.SegmentSize), wal.WithMetaStore(meta),
-			wal.WithSegmentFiler(segment.NewFiler(cfg.Dir, files{fs.New(), newest, cfg.Held})))
+		segments := filer{segment.NewFiler(cfg.Dir, files{fs.New(), newest, cfg.Held}), meta.failures}
+		w, err = wal.Open(cfg.Dir, wal.WithLogger(Quiet(cfg.Logger.Named("wal"))), wal.WithSegmentSize(cfg.SegmentSize),
+			wal.WithMetaStore(meta), wal.WithSegmentFiler(segments))
 	}
 	var corrupt *datadir.CorruptError
 	switch {
@@ -207,10 +210,22 @@ func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error, logg
 		return w, nil
 	case errors.As(err, &corrupt):
 		return nil, corrupt
-	case errors.Is(err, os.ErrPermission) || strings.Contains(err.Error(), "no space left"):
+	case isWriteError(err):
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
 	return nil, &datadir.CorruptError{File: filepath.Join(cfg.Dir, NewestSegment(cfg.Dir)), Err: err}
+}
+
+// isWriteError reports whether the disk has refused a change, which says nothing about the files' content.
+func isWriteError(err error) bool {
+	if path, ok := errors.AsType[*os.PathError](err); ok && path.Op == "read" {
+		return false
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno != syscall.ENOENT
+	}
+	// bbolt does not wrap the errors of growing its file.
+	return strings.Contains(err.Error(), "file resize error") || strings.Contains(err.Error(), "file sync error")
 }
 
 // finishRotation completes a segment rotation that a crash interrupted after the segment was
@@ -306,6 +321,9 @@ func (d *Store) Close() error {
 
 // write returns once the entries are on disk.
 func (d *Store) write(logs []*raft.Log) error {
+	if err := d.failures.err(); err != nil {
+		return err
+	}
 	sealed := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		sealed[i] = seal(l, uint64(i))
@@ -316,8 +334,7 @@ func (d *Store) write(logs []*raft.Log) error {
 		d.synced(took)
 	}
 	if err != nil {
-		d.reportFailure("write the log", err)
-		return err
+		return d.failures.stop("write the log", err)
 	}
 	d.ends.written.Store(logs[len(logs)-1].Index)
 	d.Members.record(logs)
@@ -334,6 +351,16 @@ func (d *Store) GetLog(index uint64, l *raft.Log) error {
 		*l = *entry
 		return nil
 	}
+	err := d.read(index, l)
+	isDeleted := errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, os.ErrClosed) // a compaction may close the file during the read
+	if !isDeleted && !errors.Is(err, wal.ErrClosed) {
+		d.failures.warn("read the log", err)
+	}
+	return err
+}
+
+// read returns a verified entry from the disk.
+func (d *Store) read(index uint64, l *raft.Log) error {
 	if err := d.LogStore.GetLog(index, l); err != nil {
 		return err
 	}
@@ -351,7 +378,7 @@ func (d *Store) GetLog(index uint64, l *raft.Log) error {
 // DeleteRange implements raft.LogStore. It deletes a prefix that a snapshot covers, a suffix that
 // another leader's entries replace, or the whole log when a leader's snapshot replaces it.
 func (d *Store) DeleteRange(first, last uint64) error {
-	if err := d.WaitDurable(last, nil); err != nil {
+	if err := cmp.Or(d.WaitDurable(last, nil), d.failures.err()); err != nil {
 		return err
 	}
 	if err := d.saveVote(); err != nil {
@@ -362,13 +389,13 @@ func (d *Store) DeleteRange(first, last uint64) error {
 		return err
 	}
 	if last < end {
-		return d.LogStore.DeleteRange(first, last)
+		return d.compact(first, last)
 	}
-	if err := d.ends.lower(first - 1); err != nil {
-		return err
+	if err = d.ends.lower(first - 1); err == nil {
+		err = d.LogStore.DeleteRange(first, last)
 	}
-	if err := d.LogStore.DeleteRange(first, last); err != nil {
-		return err
+	if err != nil {
+		return d.failures.stop("truncate the log", err)
 	}
 	if snapshot := d.snapshot.Load(); first <= snapshot.Index {
 		first = snapshot.ConfigurationIndex + 1 // a later one in the log was never committed
@@ -377,15 +404,17 @@ func (d *Store) DeleteRange(first, last uint64) error {
 	return nil
 }
 
+// compact deletes a prefix of the log. That adds no segment, so a failure leaves the log usable, and the next snapshot repeats it.
+func (d *Store) compact(first, last uint64) error {
+	err := d.LogStore.DeleteRange(first, last)
+	if err != nil {
+		d.snapshotFailed(fmt.Errorf("cannot compact the log: %w", datadir.Cause(err)))
+	}
+	return err
+}
+
 // IsMonotonic implements raft.MonotonicLogStore. As in raft-wal, indexes have no gaps.
 func (d *Store) IsMonotonic() bool { return true }
-
-func (d *Store) reportFailure(what string, err error) {
-	if reason := d.lastError.Swap(nil); reason != nil && !strings.Contains(*reason, err.Error()) {
-		err = fmt.Errorf("%w (%s)", err, *reason)
-	}
-	d.fail(fmt.Errorf("cannot %s: %w", what, err))
-}
 
 // check verifies the whole log before raft reads it, because raft would panic on damage. It also
 // scans past the log's end for data that a torn write could not have left. It counts the bytes
@@ -398,7 +427,7 @@ func (d *Store) check(dir string, snapshot uint64) (entries uint64, err error) {
 	}
 	var l raft.Log
 	for i := first; i <= last && last > 0; i++ {
-		if err := d.GetLog(i, &l); err != nil {
+		if err := d.read(i, &l); err != nil {
 			return 0, &datadir.CorruptError{File: segmentOf(dir, i), Err: err}
 		}
 		d.Members.record([]*raft.Log{&l})
@@ -434,7 +463,17 @@ func NewestSegment(dir string) string {
 	if len(list) == 0 {
 		return datadir.MetaFile
 	}
-	return list[len(list)-1]
+	// A truncation adds a segment with a lower first index, and may fail to delete the ones after it.
+	return slices.MaxFunc(list, func(a, b string) int { return cmp.Compare(segmentID(a), segmentID(b)) })
+}
+
+// segmentID returns the number that raft-wal gave a segment, in the order of creation, or -1 for another name.
+func segmentID(name string) int64 {
+	var base, id uint64
+	if _, err := fmt.Sscanf(name, "%020d-%016x.wal", &base, &id); err != nil {
+		return -1
+	}
+	return int64(id)
 }
 
 func segmentOf(dir string, index uint64) string {
@@ -448,32 +487,18 @@ func segmentOf(dir string, index uint64) string {
 	return filepath.Join(dir, found)
 }
 
-// Quiet forwards a library's log output to this server's log at debug level.
-func Quiet(logger *zap.Logger) hclog.Logger { return newDebugLogger(logger, nil) }
-
-// newDebugLogger forwards a library's log output at debug level, and stores the last error line
-// in lastError if that is not nil. The library's warnings and errors are internal details; this
-// package reports the ones that matter.
-func newDebugLogger(logger *zap.Logger, lastError *atomic.Pointer[string]) hclog.Logger {
-	return hclog.New(&hclog.LoggerOptions{
-		Level: hclog.Info, Output: logWriter{logger, lastError}, DisableTime: true,
-	})
+// Quiet forwards a library's log output to this server's log at debug level. The library's warnings
+// and errors are internal details; this package reports the ones that matter.
+func Quiet(logger *zap.Logger) hclog.Logger {
+	return hclog.New(&hclog.LoggerOptions{Level: hclog.Info, Output: logWriter{logger}, DisableTime: true})
 }
 
-type logWriter struct {
-	logger    *zap.Logger
-	lastError *atomic.Pointer[string]
-}
+type logWriter struct{ logger *zap.Logger }
 
 // Write implements io.Writer. Each call is one line.
 func (w logWriter) Write(p []byte) (int, error) {
-	line := strings.TrimSpace(string(p))
-	level, text, _ := strings.Cut(line, "]")
-	text = strings.TrimLeft(text, " :")
-	if strings.Contains(level, "ERROR") && w.lastError != nil {
-		w.lastError.Store(&text)
-	}
-	w.logger.Debug(text)
+	_, text, _ := strings.Cut(strings.TrimSpace(string(p)), "]")
+	w.logger.Debug(strings.TrimLeft(text, " :"))
 	return len(p), nil
 }
 
