@@ -38,7 +38,10 @@ func Open(cfg Config) (_ *Replica, err error) {
 			r.disk.Close()
 		}
 		r.dir.lock.Close()
-		if corrupt, ok := errors.AsType[*datadir.CorruptError](err); ok && r.hasPort() {
+		switch corrupt, isCorrupt := errors.AsType[*datadir.CorruptError](err); {
+		case isCorrupt && r.Err() != nil && errors.Is(err, r.Err()): // a failed write is no damage
+			err = fmt.Errorf("data directory %s: %w", cfg.Dir, r.Err())
+		case isCorrupt && r.hasPort():
 			corrupt.Member = cmp.Or(r.nodeID, cfg.NodeID)
 		}
 	}()
