@@ -30,6 +30,7 @@ type expiry struct {
 
 	checkpoints []checkpoint
 	forgetAt    timer
+	periods     uint64 // of forgetEvery, which no Forget has counted yet
 }
 
 func newExpiry() expiry {
@@ -163,7 +164,7 @@ func (l *loop) retryExpiries(list []ID, rejected bool) {
 	l.expiry.due = append(list, l.expiry.due...)
 }
 
-// forget proposes dropping tombstones that are more than ten minutes old.
+// forget proposes dropping tombstones that are more than ten minutes old, and ages the recorded TTLs.
 func (l *loop) forget() {
 	now := l.now()
 	var remembered int
@@ -175,15 +176,17 @@ func (l *loop) forget() {
 			old = i
 		}
 	}
+	var tombstones *machine.Forget
 	if old >= 0 {
 		if remembered > 0 {
-			l.enqueue(&call{cmd: &machine.Forget{Through: l.expiry.checkpoints[old].revision}})
+			tombstones = &machine.Forget{Through: l.expiry.checkpoints[old].revision}
 		}
 		l.expiry.checkpoints = slices.Delete(l.expiry.checkpoints, 0, old+1)
 	}
 	if remembered > 0 {
 		l.expiry.checkpoints = append(l.expiry.checkpoints, checkpoint{now, revision})
 	}
+	l.ageTTLs(tombstones)
 	l.expiry.forgetAt.deadline = now + forgetEvery
 	l.wheel.arm(&l.expiry.forgetAt)
 }

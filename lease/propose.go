@@ -252,6 +252,7 @@ func (l *loop) retryOrFail(f *flight) {
 				l.retryExpiries(cmd.Leases, refused)
 			}
 		case *machine.Mark: // the mark may or may not be in the log
+		case *machine.Forget: // a duplicate would age the recorded TTLs too fast, and the next one drops the same tombstones
 		default:
 			switch {
 			case !again || c.fromClient():

@@ -23,7 +23,7 @@ type grace struct {
 }
 
 // forgetsPerRotation is the number of Forget commands between TTL rotations. The manager
-// proposes at most one every 30 s, so a rotation lasts at least a day.
+// proposes at most one for every 30 s, so a rotation lasts at least a day.
 const forgetsPerRotation = 24 * 60 * 2
 
 // Grace returns the remaining grace period as last recorded, or 0 if it has ended.
@@ -41,10 +41,22 @@ func (m *state) graceOf(name string) Duration {
 	return m.grace.left
 }
 
+// RecordedTTLs has the longest TTLs of recent grants. A rotation drops Earlier, and moves Recent there.
+type RecordedTTLs struct {
+	Recent, Earlier      Duration
+	Forgets, ForgetsLeft uint64 // since the last rotation, and until the next
+}
+
+// RecordedTTLs returns the recorded TTLs, and whether the machine's level records any.
+func (m *state) RecordedTTLs() (RecordedTTLs, bool) {
+	g := &m.grace
+	return RecordedTTLs{Recent: g.recent, Earlier: g.earlier, Forgets: g.forgets, ForgetsLeft: forgetsPerRotation - g.forgets}, m.level.recordsTTLs()
+}
+
 // LongestTTL returns the longest TTL among live and recently granted leases, or 0 if there
-// were none.
+// were none. A grace period stands for the old history's leases, so what remains of it counts too.
 func (m *state) LongestTTL() Duration {
-	longest := max(m.grace.recent, m.grace.earlier)
+	longest := max(m.grace.recent, m.grace.earlier, m.grace.left)
 	for _, l := range m.eachLease {
 		longest = max(longest, l.ttl())
 	}
