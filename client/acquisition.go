@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -105,13 +104,6 @@ func (a *acquisition) closeRequest() {
 		a.lease.closeRequest(a.req.GetRequestId())
 	}
 }
-
-// requestID returns a random request ID from 1 to 2^63-1.
-func requestID() uint64 { return rand.Uint64N(1<<63-1) + 1 }
-
-// sharedLeaseRequestID returns a random ID from 2^62 to 2^63-1, for a request under a
-// lease that other clients may also use.
-func sharedLeaseRequestID() uint64 { return 1<<62 + rand.Uint64N(1<<62) }
 
 // maxLeaderSearch is how long a member normally looks for a leader before it returns NOT_LEADER.
 const maxLeaderSearch = 2500 * time.Millisecond

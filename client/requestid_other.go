@@ -1,0 +1,5 @@
+//go:build !linux
+
+package client
+
+func getrandom(*[8]byte) bool { return false }
