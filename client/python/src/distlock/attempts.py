@@ -12,6 +12,7 @@ from .errors import DeniedError, DistlockError, InvalidError, TransientError, Un
 from .holds import Wanted
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
+from .requestids import random_request_id
 from .servers import MAX_ATTEMPT
 
 DEFAULT_TTL = 30.0
@@ -29,7 +30,6 @@ class Attempts:
         self.cluster = core.servers.cluster  # the cluster that it was sent to
         self._servers = core.servers
         self._cleanup = core.cleanup
-        self._ids = core.request_ids
         self._wait = wanted.wait
         self.lease = lease
         self.deadline = FOREVER if wanted.wait is None else self.sent + (wanted.wait or core.timeout)
@@ -59,7 +59,7 @@ class Attempts:
         self.lease_deadline, self.lease_losses = (lease.deadline, lease.losses) if lease else (FOREVER, 0)
         self._lease_pushes = lease.pushes if lease else 0
         if lease is None:
-            self.request.request_id = self._ids.take()
+            self.request.request_id = random_request_id()
             return
         lease.open.discard(self.request.request_id)
         self.request.lease_id = lease.id

@@ -29,7 +29,7 @@ from .holds import Hold as Hold, Replace as Replace  # released programs and pic
 from .leases import HoldState, LateRenewal as LateRenewal, LeaseState, NearlyOverdue as NearlyOverdue, Recall as Recall
 from .proto import v1_pb2 as pb
 from .renewer import Renewer
-from .requestids import RequestIDs
+from .requestids import random_request_id
 from .servers import Servers
 from .thread import check_greenlets, loop, spawn, started
 
@@ -75,7 +75,6 @@ class Core:
         self.servers = Servers(endpoints, tls, token_file, unary)
         self.owner = owner or f"{socket.gethostname()}:{os.getpid()}"
         self.timeout = validate.seconds("timeout", timeout, positive=True)
-        self.request_ids = RequestIDs()
         self.cleanup = Cleanup(self.servers)
         self.renewer = Renewer(self.servers, self.cleanup, self.owner, on_warning)
         self.servers.replaced = self._on_cluster_change
@@ -167,7 +166,7 @@ class Core:
     async def grant(self, ttl: float, owner: str, metadata: Dict[str, str]) -> LeaseState:
         """Creates a lease that can hold many locks, and starts renewing it."""
         ttl = validate.seconds("ttl", ttl, positive=True)
-        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=self.request_ids.take())
+        request = pb.GrantRequest(owner=owner or self.owner, metadata=metadata, request_id=random_request_id())
         request.ttl.FromMicroseconds(int(ttl * 1e6))
         sent = now()
         while True:

@@ -1,27 +1,21 @@
 """Random request IDs."""
 
 import os
-import struct
-from typing import List
-
-from .clock import now
-
-BATCH = 32
-LIFETIME = 0.02  # seconds; clones of a machine's snapshot must not share a batch
+import sys
 
 
-class RequestIDs:
-    """Draws IDs from the operating system, because a program that seeds the global generator would reuse other clients' IDs.
+def random_request_id() -> int:
+    """Returns an ID from 1 to 2**63 - 1.
 
-    It draws them in batches, because each draw releases the GIL. Only the background thread uses it.
+    It asks the kernel each time, because clones of a process share its memory, and would get the same hold for the same ID.
     """
+    return int.from_bytes(_kernel_bytes(8), "little") >> 1 or 1
 
-    def __init__(self) -> None:
-        self._unused: List[int] = []
-        self._expires = 0.0
 
-    def take(self) -> int:
-        """Returns an ID from 1 to 2**63 - 1."""
-        if not self._unused or now() >= self._expires:
-            self._unused, self._expires = list(struct.unpack(f"{BATCH}Q", os.urandom(8 * BATCH))), now() + LIFETIME
-        return self._unused.pop() >> 1 or 1
+def _kernel_bytes(count: int) -> bytes:
+    if sys.platform == "linux":
+        try:
+            return os.getrandom(count)  # os.urandom releases the GIL, and may use the vDSO, whose state is in the process
+        except (AttributeError, OSError):  # Python was built without the system call, or a sandbox forbids it
+            pass
+    return os.urandom(count)
