@@ -1,10 +1,11 @@
-import { createHash, randomBytes } from "node:crypto";
+import { createHash } from "node:crypto";
 import admitSql from "../../../../fence/sqlfence/postgresql_admit.sql";
 import confirmSql from "../../../../fence/sqlfence/postgresql_confirm.sql";
 import guardSql from "../../../../fence/sqlfence/postgresql_guard.sql";
 import schemaSql from "../../../../fence/sqlfence/postgresql_schema.sql";
 import signatureSql from "../../../../fence/sqlfence/postgresql_signature.sql";
 import { DistlockError, invalid, StaleError } from "../errors.js";
+import { uniqueBytes } from "../random.js";
 import * as validate from "../validate.js";
 import { isManagedTransaction, type PostgresClient, type PostgresJsClient, type Query, queryOf } from "./connection.js";
 import { type Pass, type PassHolder, validPass } from "./pass.js";
@@ -103,7 +104,7 @@ export class PostgresGuard {
       .names(resources)
       .map((name) => ({ name, id: createHash("sha256").update(name).digest(), ...validPass(lock, name) }))
       .sort((a, b) => a.id.compare(b.id));
-    const number = randomBytes(8).toString("hex");
+    const number = uniqueBytes(8).toString("hex");
     const confirm = async (): Promise<void> => {
       if (String(await query(confirmSql)).split(" ").includes(number)) return;
       throw new DistlockError("the pass was not admitted in the current transaction; call admit after BEGIN, and confirm before COMMIT", "ADMISSION_LOST");

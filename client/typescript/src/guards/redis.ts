@@ -1,7 +1,8 @@
-import { createHash, randomBytes } from "node:crypto";
+import { createHash } from "node:crypto";
 import admitLua from "../../../../fence/redisfence/admit.lua";
 import commandsLua from "../../../../fence/redisfence/commands.lua";
 import { DistlockError, invalid, StaleError } from "../errors.js";
+import { uniqueBytes } from "../random.js";
 import * as validate from "../validate.js";
 import { type PassHolder, validPass } from "./pass.js";
 
@@ -53,7 +54,7 @@ export class RedisGuard {
   async write(lock: PassHolder, resource: string, ...commands: RedisCommand[]): Promise<unknown[]> {
     const { token, floor } = validPass(lock, resource);
     const floorKey = `${this.#prefix}fence:${hashTag(resource)}`;
-    const keys = commands.length > 0 ? [floorKey, `${floorKey}:write:${randomBytes(16).toString("hex")}`] : [floorKey];
+    const keys = commands.length > 0 ? [floorKey, `${floorKey}:write:${uniqueBytes(16).toString("hex")}`] : [floorKey];
     const args: Argument[] = [1, token, floor, RESEND_WINDOW];
     for (const command of commands) {
       // ioredis flattens nested arrays, which would shift the script's arguments.

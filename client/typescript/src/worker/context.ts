@@ -1,4 +1,3 @@
-import { randomFillSync } from "node:crypto";
 import type { DistlockError } from "../errors.js";
 import type { Message } from "../messages.js";
 import type { Cleanup } from "./cleanup.js";
@@ -33,14 +32,4 @@ export interface Context {
   post(message: Message): void;
   /** Drops a handle that the caller has no more use for. */
   forget(id: number): void;
-}
-
-/** Random numbers, drawn in bulk because each draw is slow, and how many of them are unused. */
-const randomPool = new BigUint64Array(256);
-let unused = 0;
-
-/** Returns a request ID from 1 to 2^63-1. It is a string, because a number has only 53 bits. */
-export function randomRequestId(): string {
-  if (unused === 0) unused = randomFillSync(randomPool).length;
-  return String((randomPool[--unused] as bigint) >> 1n || 1n);
 }

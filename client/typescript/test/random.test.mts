@@ -1,0 +1,39 @@
+// Clones of a process share its generators and may share its clocks, so unique values must come from the kernel.
+
+import assert from "node:assert/strict";
+import crypto from "node:crypto";
+import fs from "node:fs";
+import { test, type TestContext } from "node:test";
+import { randomRequestId } from "../src/random.js";
+
+const skip = process.platform !== "linux";
+
+/** Makes everything but the kernel repeat itself. */
+function freezeProcess(t: TestContext): void {
+  t.mock.method(crypto, "randomBytes", (count: number) => Buffer.alloc(count, 7));
+  t.mock.method(crypto, "randomFillSync", (array: Uint8Array) => array);
+  t.mock.method(process.hrtime, "bigint", () => 1n);
+  t.mock.method(Date, "now", () => 1);
+}
+
+test("each request ID is read from the kernel, and no descriptor stays open", { skip }, (t) => {
+  randomRequestId();
+  freezeProcess(t);
+  const [open, close] = [t.mock.method(fs, "openSync"), t.mock.method(fs, "closeSync")];
+  assert.notEqual(randomRequestId(), randomRequestId());
+  assert.deepEqual(open.mock.calls.map((call) => call.arguments[0]), ["/dev/urandom", "/dev/urandom"]);
+  assert.deepEqual(close.mock.calls.map((call) => call.arguments[0]), open.mock.calls.map((call) => call.result));
+});
+
+test("request IDs differ without the device", (t) => {
+  t.mock.method(fs, "openSync", () => assert.fail("no permission"));
+  assert.notEqual(randomRequestId(), randomRequestId());
+});
+
+test("Deno is not made to prompt for the device", (t) => {
+  Object.assign(globalThis, { Deno: { permissions: { querySync: () => ({ state: "prompt" }) } } });
+  t.after(() => Reflect.deleteProperty(globalThis, "Deno"));
+  const open = t.mock.method(fs, "openSync");
+  assert.notEqual(randomRequestId(), randomRequestId());
+  assert.equal(open.mock.callCount(), 0);
+});
