@@ -160,7 +160,7 @@ public final class JdbcGuard {
         if (byId.isEmpty() || byId.size() < passes.size()) {
             throw new IllegalArgumentException("passes must have at least one resource, and none twice");
         }
-        String number = Session.randomRequestId();
+        String number = RandomIds.next();
         String[] stored = raise(connection, byId, number).split(" ", -1);
         int i = 0;
         for (Pass pass : byId.values()) {

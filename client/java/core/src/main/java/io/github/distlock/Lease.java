@@ -18,7 +18,7 @@ public final class Lease implements Locker, AutoCloseable {
     }
 
     static Lease grant(Session session, Duration ttl) throws InterruptedException {
-        Map<String, ?> fields = Map.of("ttl", Arguments.duration("ttl", ttl, 100), "owner", session.owner, "requestId", Session.randomRequestId());
+        Map<String, ?> fields = Map.of("ttl", Arguments.duration("ttl", ttl, 100), "owner", session.owner, "requestId", RandomIds.next());
         session.servers.noteTtl(ttl.toNanos());
         long requested = session.now();
         try (Call call = new Call(session)) {

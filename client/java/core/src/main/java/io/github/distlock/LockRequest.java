@@ -43,7 +43,7 @@ final class LockRequest implements AutoCloseable {
         this.names = names;
         waitTime = new WaitTime(session.now(), waitEnd, call.deadline);
         holdAtLeast = options.holdAtLeastNanos();
-        id = lease == null ? Session.randomRequestId() : lease.requests.open();
+        id = lease == null ? RandomIds.next() : lease.requests.open();
         ttl = lease == null ? options.ttl : lease.ttl;
         fields = new HashMap<>(options.fields);
         fields.putAll(Map.of("names", names, "requestId", id, "holdLimits", true));

@@ -1,6 +1,5 @@
 package io.github.distlock;
 
-import java.security.SecureRandom;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -9,8 +8,6 @@ import java.util.function.Consumer;
 
 /** The state that one client's parts share. Its monitor guards all of the client's leases, holds and acquisitions. */
 final class Session implements Servers.Listener {
-    private static final SecureRandom RANDOM = new SecureRandom();
-
     final String owner;
     /** How long a call that does not wait for a lock tries to reach a server. */
     final long timeout;
@@ -39,11 +36,6 @@ final class Session implements Servers.Listener {
         cleanup = new Cleanup(servers, clock);
         renewer = new Renewer(this);
         pushes = new Pushes(this);
-    }
-
-    /** Returns a request ID from 1 to 2^63-1. */
-    static String randomRequestId() {
-        return Long.toString(Math.max(RANDOM.nextLong() >>> 1, 1));
     }
 
     long now() {
