@@ -56,12 +56,13 @@ package filefence
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -236,7 +237,7 @@ func (e *entry) newDraft(resource string, pass fence.Pass) (*draft, error) {
 			f.Close()
 		}
 	}
-	d := &draft{number: rand.Uint64()>>1 + 1}
+	d := &draft{number: randomNumber()}
 	d.path = e.version(d.number)
 	dir := filepath.Dir(d.path)
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -257,6 +258,14 @@ func (e *entry) newDraft(resource string, pass fence.Pass) (*draft, error) {
 		return nil, &fs.PathError{Op: "lock", Path: dir, Err: err}
 	}
 	return d, nil
+}
+
+// randomNumber returns a number from 1 to 2^63-1. It comes from the operating system, because clones
+// of a process share the state of math/rand.
+func randomNumber() uint64 {
+	var b [8]byte
+	rand.Read(b[:]) // never fails
+	return max(binary.LittleEndian.Uint64(b[:])>>1, 1)
 }
 
 func (g *Guard) closeDraft(d *draft) {

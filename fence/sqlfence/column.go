@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"regexp"
 	"strconv"
 	"strings"
@@ -257,7 +255,7 @@ func (c Column) updateMySQL(ctx context.Context, q Querier, pass fence.Pass, key
 	if set != "" {
 		set = ", " + set + "\n"
 	}
-	number := 1 + rand.Int64N(math.MaxInt64)
+	number := randomNumber()
 	r, err := q.ExecContext(ctx, fmt.Sprintf("UPDATE %[1]s SET %[2]s = GREATEST(%[2]s, ?) + 0 * LAST_INSERT_ID(? + 0 * %[2]s)%[3]s WHERE %[4]s = ? AND %[2]s <= ?",
 		c.Table, c.Floor, set, c.Key), append(append([]any{int64(pass.Floor), number}, args...), key, int64(pass.Token))...)
 	if err != nil {

@@ -3,12 +3,13 @@ package sqlfence
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"database/sql"
 	_ "embed"
+	"encoding/binary"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -197,7 +198,7 @@ func (g *Guard) AdmitAll(ctx context.Context, tx Querier, passes map[string]fenc
 			return nil, fmt.Errorf("sqlfence: %w", err)
 		}
 	}
-	a := &Admission{guard: g, tx: tx, entries: entries, number: rand.Int64()}
+	a := &Admission{guard: g, tx: tx, entries: entries, number: randomNumber()}
 	floors, err := a.raise(ctx, entries)
 	if err != nil {
 		return nil, fmt.Errorf("sqlfence: %w", err)
@@ -455,4 +456,12 @@ func (g *Guard) Raise(ctx context.Context, resource string, pass fence.Pass) err
 			return err
 		}
 	}
+}
+
+// randomNumber returns a number from 1 to 2^63-1. It comes from the operating system, because clones
+// of a process share the state of math/rand.
+func randomNumber() int64 {
+	var b [8]byte
+	rand.Read(b[:]) // never fails
+	return int64(max(binary.LittleEndian.Uint64(b[:])>>1, 1))
 }
