@@ -309,6 +309,27 @@ func TestOwnLeftoverIsNoDeadlock(t *testing.T) {
 	})
 }
 
+// TestIdleSessionGetsNewActor covers clones of an idle process, which would otherwise appear to deadlock each other.
+func TestIdleSessionGetsNewActor(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		a := w.agent("a")
+		actorOf := func(name string) string {
+			a.want("acquire", lock(0, name), `HELD*`)
+			k, err := w.other.Get(t.Context(), name)
+			w.check(err)
+			return k.Holders[0].Actor
+		}
+		first := actorOf("x")
+		if got := actorOf("y"); got != first {
+			t.Errorf("actor of a second hold = %q, want %q", got, first)
+		}
+		a.call(t.Context(), "release", `{"all": true}`)
+		if got := actorOf("z"); got == first {
+			t.Errorf("actor after an idle period = %q, want a new one", got)
+		}
+	})
+}
+
 func TestEveryResponseStartsWithLosses(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
 		a := w.agent("a")

@@ -27,7 +27,6 @@ var (
 type session struct {
 	Config
 	client *client.Client
-	actor  string // unique, because sessions that shared an actor would appear to deadlock
 	ctx    context.Context
 	cancel context.CancelFunc
 	group  sync.WaitGroup // tracks the requests' goroutines
@@ -35,6 +34,7 @@ type session struct {
 	usesHandles atomic.Bool // a call has passed a handle
 
 	mu       sync.Mutex // guards what follows, and the requests' mutable fields
+	actor    string     // unique, because sessions that shared an actor would appear to deadlock
 	requests []*request // waiting or held, oldest first; no two share a name
 	notices  []*notice
 	urgent   bool          // a loss or recall happened after the last response
@@ -61,7 +61,7 @@ type request struct {
 }
 
 func newSession(ctx context.Context, c *client.Client, cfg Config) *session {
-	s := &session{Config: cfg, client: c, actor: cfg.Owner + "#" + rand.Text()[:8], changed: make(chan struct{})}
+	s := &session{Config: cfg, client: c, changed: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s
 }
@@ -72,6 +72,13 @@ func (s *session) close() {
 	s.cancel()
 	s.mu.Unlock()
 	s.group.Wait()
+}
+
+// currentActor returns the actor of the latest requests, or "" before the first.
+func (s *session) currentActor() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.actor
 }
 
 // broadcast wakes the calls in await. The caller must hold s.mu.
@@ -138,6 +145,9 @@ func (s *session) attach(names []string, c caller, mayQueue bool) (requests []*r
 		if i := slices.IndexFunc(requests, func(r *request) bool { return r.lock == nil }); i >= 0 {
 			return nil, nil, fmt.Errorf("nothing was acquired, because this session already waits for %s; "+
 				"release that wait if it is yours, then acquire all locks in one call", quoteNames(requests[i].names...))
+		}
+		if len(s.requests) == 0 { // the process may have been cloned while it was idle
+			s.actor = s.Owner + "#" + rand.Text()[:8]
 		}
 		ctx, cancel := context.WithCancel(s.ctx)
 		created = &request{names: missing, reason: c.Reason, handle: s.handleFor(c), needsHandle: c.Handle != "", cancel: cancel}
@@ -227,7 +237,7 @@ func (s *session) run(ctx context.Context, r *request) {
 // acquireLocks tries the locks once, and then queues for them if a call is willing to wait. The
 // first attempt fails if the server is unreachable, whereas a queued request would retry forever.
 func (s *session) acquireLocks(ctx context.Context, r *request) (*client.Lock, error) {
-	opts := []client.AcquireOption{client.TTL(s.TTL), client.Owner(s.Owner), client.Actor(s.actor), client.Metadata(map[string]string{reasonKey: r.reason})}
+	opts := []client.AcquireOption{client.TTL(s.TTL), client.Owner(s.Owner), client.Actor(s.currentActor()), client.Metadata(map[string]string{reasonKey: r.reason})}
 	for {
 		lock, err := s.client.AcquireAll(ctx, r.names, append(opts, client.Wait(0))...)
 		refusal, ok := errors.AsType[*client.Error](err)
@@ -260,8 +270,9 @@ func (s *session) enqueue(r *request, refusal error) bool {
 }
 
 func (s *session) isOwnObstacle(o client.Obstacle) bool {
-	return slices.ContainsFunc(o.Holders, func(h client.Holder) bool { return h.Actor == s.actor }) ||
-		slices.ContainsFunc(o.Ahead, func(w client.Waiter) bool { return w.Actor == s.actor })
+	actor := s.currentActor()
+	return slices.ContainsFunc(o.Holders, func(h client.Holder) bool { return h.Actor == actor }) ||
+		slices.ContainsFunc(o.Ahead, func(w client.Waiter) bool { return w.Actor == actor })
 }
 
 // await blocks until the requests are granted or one fails. Once each has had its first attempt,

@@ -167,7 +167,7 @@ func (s *session) describeBusy(ctx context.Context, names []string) (text string
 		case len(text) > maxListing:
 			return text + "\nMore locks are omitted."
 		}
-		text += "\n" + describeLock(k, s.actor)
+		text += "\n" + describeLock(k, s.currentActor())
 	}
 	return text
 }
@@ -309,7 +309,7 @@ func (s *session) who(ctx context.Context, paths Paths, args whoArgs) (string, e
 		case len(text) > maxListing:
 			return text + "More locks are omitted; pass a longer path or prefix.", nil
 		default:
-			text += describeLock(k, s.actor) + "\n"
+			text += describeLock(k, s.currentActor()) + "\n"
 		}
 	}
 	if text == "" {
