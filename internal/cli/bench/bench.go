@@ -9,6 +9,8 @@ package bench
 
 import (
 	"context"
+	cryptorand "crypto/rand"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -118,7 +120,7 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	}
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
-	b := &bench{Config: cfg, run: strconv.FormatUint(rand.Uint64N(1<<40), 36), abort: abort}
+	b := &bench{Config: cfg, run: strconv.FormatUint(uniqueID()%(1<<40), 36), abort: abort}
 	c, err := client.New([]string{cfg.Endpoint}, cfg.Options...)
 	if err != nil {
 		return nil, err
@@ -370,4 +372,12 @@ func (b *bench) distlock(context.Context) (operation, func(), error) {
 		}
 		return lock.Release(ctx)
 	}, done, nil
+}
+
+// uniqueID returns a number from 1 to 2^63-1. It comes from the operating system, because clones
+// of a process share the state of math/rand.
+func uniqueID() uint64 {
+	var b [8]byte
+	cryptorand.Read(b[:]) // never fails
+	return max(binary.LittleEndian.Uint64(b[:])>>1, 1)
 }

@@ -90,7 +90,7 @@ func (b *bench) pipe(w *worker, rpc multiplexClient) error {
 	owner := fmt.Sprint("bench ", connection)
 	acquire := func(s *slot, now time.Time) *pb.Operation {
 		s.sentAt = now
-		s.acquired.RequestId = rand.Uint64N(1<<63-1) + 1
+		s.acquired.RequestId = uniqueID()
 		return s.acquire
 	}
 	var out []*pb.Operation
@@ -188,7 +188,7 @@ func (b *bench) acquireRange(w *worker, s *leaseSet, from, to int, ttl func(int)
 		s.requested[i] = now
 		msg.Operations = append(msg.Operations, &pb.Operation{Id: uint64(i + 1), Call: &pb.Operation_Acquire{Acquire: &pb.AcquireRequest{
 			Names: []string{b.name(w.index*10_000_000 + i)}, Ttl: durationpb.New(ttl(i)), Owner: "bench",
-			RequestId: rand.Uint64N(1<<63-1) + 1, Attempt: 1,
+			RequestId: uniqueID(), Attempt: 1,
 		}}})
 	}
 	if err := s.rpc.Send(msg); err != nil {

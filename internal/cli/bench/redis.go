@@ -45,7 +45,7 @@ func (b *bench) redis(ctx context.Context, address string) (operation, func(), e
 	ttl := strconv.FormatInt(client.DefaultTTL.Milliseconds(), 10)
 	return func(ctx context.Context, worker int) error {
 		c, name := conns[worker%len(conns)], b.lock(worker)
-		value := strconv.FormatUint(rand.Uint64(), 36) + strconv.FormatUint(rand.Uint64(), 36)
+		value := strconv.FormatUint(uniqueID(), 36) + strconv.FormatUint(uniqueID(), 36)
 		for {
 			got, err := c.do("SET", name, value, "NX", "PX", ttl)
 			if err != nil {
