@@ -122,7 +122,10 @@ func TestTTLUsedJustBeforeARotationCountsForADay(t *testing.T) {
 		defer r.stop()
 		time.Sleep(agingBatch*forgetEvery - time.Second)
 		r.useTTL(time.Hour)
-		time.Sleep(day)
+		for range day / time.Minute { // a busy leader writes each Forget without delay
+			time.Sleep(time.Minute)
+			r.useTTL(time.Second)
+		}
 		if got := r.graceAfterRestore(); got != time.Hour {
 			t.Errorf("grace period a day after the last use = %v, want 1h", got)
 		}
