@@ -586,3 +586,32 @@ func TestCommentsNameErrorsThatExist(t *testing.T) {
 		t.Errorf("only %d names were found", len(inComments))
 	}
 }
+
+// TestReplicaDesignNamesExistingTests keeps the tests of the Raft workarounds from being renamed or deleted unnoticed.
+func TestReplicaDesignNamesExistingTests(t *testing.T) {
+	dir := filepath.Join(root(t), "internal", "server", "replica")
+	design, err := os.ReadFile(filepath.Join(dir, "DESIGN.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var tests []byte
+	for _, pattern := range []string{"*_test.go", "*/*_test.go"} {
+		files, _ := filepath.Glob(filepath.Join(dir, pattern)) // fails only for a bad pattern
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			tests = append(tests, text...)
+		}
+	}
+	named := regexp.MustCompile("`(Test\\w+)`").FindAllSubmatch(design, -1)
+	if len(named) == 0 {
+		t.Error("the design names no test")
+	}
+	for _, match := range named {
+		if !bytes.Contains(tests, fmt.Appendf(nil, "func %s(", match[1])) {
+			t.Errorf("the replica's design names %s, which does not exist", match[1])
+		}
+	}
+}
