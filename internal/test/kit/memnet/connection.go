@@ -33,11 +33,11 @@ type packet struct {
 	arrives time.Time // unless it is lost
 }
 
-// These are Linux's values on a local network.
-const (
-	packetSize             = 1400
-	minTimeout, maxTimeout = 200 * time.Millisecond, 2 * time.Minute
-)
+// PacketSize is the most data that one packet carries.
+const PacketSize = 1400
+
+// These are Linux's retransmission timeouts on a local network.
+const minTimeout, maxTimeout = 200 * time.Millisecond, 2 * time.Minute
 
 // receivePackets receives or loses the packets that are due. The caller holds network.mu.
 func (e *end) receivePackets() {
@@ -151,12 +151,12 @@ func (e *end) send(data []byte) {
 		return
 	}
 	n := e.network
-	if len(data) > packetSize && n.OnLargeWrite != nil {
-		n.OnLargeWrite(e.host, e.peer.host)
+	if n.OnWrite != nil {
+		n.OnWrite(e.host, e.peer.host, data)
 	}
 	arrives := time.Now().Add(n.latency)
-	for ; len(data) > packetSize; data, arrives = data[packetSize:], arrives.Add(n.PacketTime) {
-		e.peer.inFlight = append(e.peer.inFlight, packet{data[:packetSize], arrives})
+	for ; len(data) > PacketSize; data, arrives = data[PacketSize:], arrives.Add(n.PacketTime) {
+		e.peer.inFlight = append(e.peer.inFlight, packet{data[:PacketSize], arrives})
 	}
 	e.peer.inFlight = append(e.peer.inFlight, packet{data, arrives})
 	e.peer.wake()

@@ -27,10 +27,10 @@ const (
 
 // Network is a private network of named hosts, whose links can fail. Writes never block.
 type Network struct {
-	// PacketTime is the time between the packets of one write. OnLargeWrite, if set, is called for each write
-	// of several packets, and must not block or use the network. Set both before the first dial.
-	PacketTime   time.Duration
-	OnLargeWrite func(from, to string)
+	// PacketTime is the time between the packets of one write. OnWrite, if set, is called for each write,
+	// and must not block or use the network. Set both before the first dial.
+	PacketTime time.Duration
+	OnWrite    func(from, to string, data []byte)
 
 	latency time.Duration
 
@@ -76,6 +76,19 @@ func (n *Network) SetLinks(link func(from, to string) Link) {
 		e.wake()
 	}
 	n.link = link
+}
+
+// Delay holds up the packets that are in flight from one host to another, and with them the rest of their
+// connections, as if they were lost for that long. Other connections overtake them.
+func (n *Network) Delay(from, to string, d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, e := range n.ends {
+		e.receivePackets()
+		if e.peer.host == from && e.host == to && len(e.inFlight) > 0 {
+			e.inFlight[0].arrives = e.inFlight[0].arrives.Add(d)
+		}
+	}
 }
 
 // Forget silences the existing connections of a host for good, as a NAT does that has lost its table.

@@ -163,3 +163,21 @@ func TestWriteRevealsRestartedHost(t *testing.T) {
 		}
 	})
 }
+
+func TestDelayedConnectionIsOvertaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHosts(t)
+		early, delayed, _ := dial(h)
+		late, prompt, _ := dial(h)
+		early.Write([]byte("a"))
+		h.Delay("client", "server", 1500*time.Millisecond)
+		early.Close()
+		late.Write([]byte("b"))
+		if err := receive(prompt); err != nil {
+			t.Errorf("the later write: %v", err)
+		}
+		if first, second := receive(delayed), receive(delayed); first == nil || second != nil {
+			t.Errorf("the delayed write: %v after 1 s and %v after 2 s, want a timeout and nil", first, second)
+		}
+	})
+}

@@ -40,7 +40,7 @@ type subscriber struct {
 
 func (s subscriber) Restored(*machine.View) {
 	if s.p.replica.Load() != nil { // otherwise the server is starting from its own snapshot
-		s.w.installed.Add(1)
+		s.w.count("installed snapshots")
 		s.w.notef("%s installs a snapshot", s.p.member)
 	}
 }
@@ -141,24 +141,12 @@ func (w *world) checkOrphans() {
 	w.failf("ORPHANS: every client has released its locks, but the leader still has %+v", left)
 }
 
-// checkLoss fails if the manual promises that the holder keeps the lock that it has lost.
-func (w *world) checkLoss(l loss, name string, cause error) {
-	w.mu.Lock()
-	t := w.timeline
-	w.mu.Unlock()
-	w.notef("%s lost %s (TTL %v, renewed at %.3f): %v", l.client, name, l.ttl, l.renewed.Seconds(), cause)
-	if isPromised(t, l) {
-		w.failf("NEEDLESS LOSS: %s lost %s with a TTL of %v: %v", l.client, name, l.ttl, cause)
-	}
-}
-
 // recoveryTime is how long a cluster may take to recover. A client needs 15 s to give up a silent connection.
 const recoveryTime = 30 * time.Second
 
 // checkRecovery waits until the cluster works again. If only a majority is healthy, the other members
 // need not follow the leader, but must not claim its place.
 func (w *world) checkRecovery(majority []string) {
-	w.replacing.suspended = majority != nil
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
 	var first atomic.Uint64
@@ -177,7 +165,6 @@ func (w *world) checkRecovery(majority []string) {
 		w.failf("NO RECOVERY: %s", problem)
 	}
 	w.notef("recovered")
-	w.replacing.suspended = false
 	// The faults that healMajority has made permanent get an end again.
 	w.reschedule(func(end time.Duration) time.Duration { return min(end, w.now()+between(w.rand, 0, 20*time.Second)) })
 }
@@ -209,7 +196,7 @@ func (w *world) recoveryProblem(token uint64, allHealthy bool) string {
 	}
 	if allHealthy {
 		if now.changing != "" {
-			return fmt.Sprintf("the replacement is stuck at %s", now.changing)
+			return fmt.Sprintf("the membership change is stuck at %s", now.changing)
 		}
 		if i := slices.IndexFunc(now.voters, func(name string) bool { return views[name].leader != leaders[0] }); i >= 0 {
 			return fmt.Sprintf("a member does not follow the leader: %s", now.voters[i])

@@ -52,6 +52,7 @@ type member struct {
 	http         netip.AddrPort
 	join         string // the client address that it joins through
 	inService    bool   // it should run, unless a fault prevents that
+	mayBeRemoved bool   // an operator has asked for that
 	starts       int
 	clockRate    float64
 	process      *process // nil while it is down
@@ -73,13 +74,10 @@ type process struct {
 	exit     chan error
 }
 
-// spares is how many members can be replaced in a run.
-const spares = 2
-
 func (w *world) startCluster(size int) {
 	w.initialPeers = make(map[string]string)
 	count := size
-	if slices.Contains(w.kinds, replacement) {
+	if slices.Contains(w.kinds, newMembers) {
 		count += spares
 	}
 	var voters []string
@@ -90,6 +88,8 @@ func (w *world) startCluster(size int) {
 		w.members = append(w.members, m)
 		if m.inService {
 			voters, w.initialPeers[name] = append(voters, name), m.peer.String()
+		} else {
+			w.unused = append(w.unused, m)
 		}
 	}
 	w.timeline = timeline{{voters: voters}}
@@ -200,7 +200,7 @@ func (w *world) reap(m *member) {
 	err := <-m.process.exit
 	_, removed := errors.AsType[*replica.RemovedError](err)
 	switch {
-	case removed && m.name == w.replacing.leaving:
+	case removed && m.mayBeRemoved:
 		m.inService = false
 	case !m.process.stopping:
 		w.failf("STOPPED: %s: %v", m.name, err)

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -16,12 +15,12 @@ import (
 // consensus is the part of the world that checks Raft's promises at the moment they break. A client
 // would suffer only after a second fault.
 type consensus struct {
-	installed  atomic.Int64 // snapshots that members have received from a leader
-	leaderTerm uint64       // of the latest leader; only the test's goroutine uses it
+	leaderTerm uint64 // of the latest leader; only the test's goroutine uses it
 
-	mu        sync.Mutex
-	synced    map[logPosition]uint64 // the term of each entry on a disk
-	committed []uint64               // the term of each committed entry, from index 1; 0 if it is unknown
+	mu         sync.Mutex
+	synced     map[logPosition]uint64 // the term of each entry on a disk
+	committed  []uint64               // the term of each committed entry, from index 1; 0 if it is unknown
+	lastChange uint64                 // the highest index at which a member has stored a membership change
 }
 
 type logPosition struct {
@@ -48,6 +47,10 @@ func (l recordedLog) StoreLogs(entries []*raft.Log) error {
 	}
 	for _, entry := range entries {
 		c.synced[logPosition{l.p.member, entry.Index}] = entry.Term
+		if entry.Type == raft.LogConfiguration && entry.Index > c.lastChange { // a leader stores it before it sends it
+			c.lastChange = entry.Index
+			signal(l.w.changeWrite)
+		}
 	}
 	return nil
 }
@@ -84,7 +87,7 @@ func (p *process) snapshotIndex() (newest uint64) {
 }
 
 // checkCommit fails unless an entry that a process is the first to commit is on a majority of disks, and with it
-// all earlier ones. It runs before the results are sent. While a member is replaced, it accepts either majority.
+// all earlier ones. It runs before the results are sent. While a member is added or removed, it accepts either majority.
 func (w *world) checkCommit(p *process) {
 	r := p.replica.Load()
 	if r == nil || p.dead.Load() {
@@ -100,12 +103,12 @@ func (w *world) checkCommit(p *process) {
 		c.committed = append(c.committed, c.synced[logPosition{p.member, index}])
 	}
 	var disks []string
-	for _, name := range append([]string{now.changing}, now.voters...) {
+	for _, name := range now.members() {
 		if term := c.synced[logPosition{name, last}]; term != 0 && term == c.committed[last-1] {
 			disks = append(disks, name)
 		}
 	}
-	if len(disks) <= len(now.voters)/2 {
+	if !isMajorityOf(now.voters, disks) && !isMajorityOf(now.members(), disks) {
 		w.failf("SAFETY: %s has committed entry %d, which is only on the disks of %v", p.member, last, disks)
 	}
 }

@@ -28,12 +28,13 @@ type dividedWork struct{ host, item string }
 
 // supervise starts a worker again and again. Each process but the last ends in a crash, and the last one leaves and rejoins.
 func (w *world) supervise(ctx context.Context, r *rand.Rand, processes []user) {
+	ttl := pick(r, ttls[:2]...)
 	for sleep(ctx, between(r, 0, 2*time.Second)) {
 		crashes, lifetime := len(processes) > 1, between(r, 10*time.Second, 2*time.Minute)
 		if crashes {
 			lifetime = between(r, time.Second, 20*time.Second)
 		}
-		leave := w.startWorker(r, processes[0], pick(r, ttls[:2]...))
+		leave := w.startWorker(r, processes[0], ttl)
 		if sleep(ctx, lifetime) && w.division.isFinal.Load() {
 			<-ctx.Done()
 		}

@@ -4,7 +4,9 @@ package stack
 
 import (
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
@@ -12,11 +14,15 @@ import (
 
 func TestOverlappingFaults(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	played, withSnapshot, failed := 0, 0, 0
-	for seed := range explore.Seeds(t, 3) {
-		report, snapshots := play(t, seed)
+	played, failed := 0, 0
+	total, seedsWith := make(tally), make(tally)
+	for seed := range explore.Seeds(t, fixedSeeds) {
+		report, counted := play(t, seed)
 		played++
-		withSnapshot += min(snapshots, 1)
+		for event, n := range counted {
+			total[event] += n
+			seedsWith[event]++
+		}
 		switch {
 		case report == "":
 		case *keepGoing:
@@ -26,7 +32,14 @@ func TestOverlappingFaults(t *testing.T) {
 			t.Error(report)
 		}
 	}
-	t.Logf("%d of %d seeds installed a snapshot", withSnapshot, played)
+	for _, event := range slices.Sorted(maps.Keys(total)) {
+		t.Logf("%s: %d, in %.1f%% of the seeds", event, total[event], 100*float64(seedsWith[event])/float64(played))
+	}
+	for loss, bound := range lossBounds {
+		if exceedsBound(seedsWith[loss], played, bound) {
+			t.Errorf("%d of %d seeds had %s, want at most %.0f%%", seedsWith[loss], played, loss, 100*bound)
+		}
+	}
 	if failed > 0 {
 		t.Errorf("%d seeds failed", failed)
 	}

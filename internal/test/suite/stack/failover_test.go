@@ -240,7 +240,7 @@ func TestJoinSurvivesUncommittedAddition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		defer w.close()
-		w.kinds = []kind{replacement}
+		w.kinds = []kind{newMembers}
 		w.startCluster(3)
 		leader, joining := w.current().leader, w.member("n4")
 		followers := slices.DeleteFunc(slices.Clone(w.current().voters), func(name string) bool { return name == leader })

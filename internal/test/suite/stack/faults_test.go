@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"bytes"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -8,22 +9,25 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
 // injector is the part of the world that chooses faults.
 type injector struct {
 	kinds     []kind        // those of this run
 	meanGap   time.Duration // between two faults
-	replacing replacing
-	transfers atomic.Int32 // operators who are still asking for one
-	// sparesMajority skips the faults that would leave no connected majority. Little happens without one, and nothing is promised.
-	sparesMajority bool
-	// aimsAtRequests begins each fault just as a script sends requests. At a random time, few are in flight.
+	transfers atomic.Int32  // operators who are still asking for one
+	// admits decides whether a fault may begin. Little happens without a majority, and nothing is promised unless it stays the same.
+	admits func(fault) bool
+	// aimsAtRequests begins most faults just as a script sends requests, or a default client a renewal. At a random time, few are in flight.
 	aimsAtRequests bool
 	// largeWrite, unless it is nil, is signaled when a member sends another a message of several packets. See interrupt.
 	largeWrite chan struct{}
 	writer     atomic.Pointer[link] // of that message
+	// snapshotWrite, unless it is nil, receives the link on which a leader begins to send a snapshot. See delaySnapshot.
+	snapshotWrite    chan link
+	nextLateSnapshot time.Duration
 }
 
 // families lists the kinds of faults. A kind that appears twice is twice as likely.
@@ -31,7 +35,7 @@ var families = [][]kind{
 	{slowDisk, hungDisk, hungDisk, unevenDisks, allDisks, allDisks},
 	{powerCut, killed, stopped, paused, hostStall, hostStall, blackout},
 	{partition, partition, partition, lossy, clientCut, forgotten, reset},
-	{transfer, replacement, replacement},
+	{transfer, newMembers, newMembers},
 }
 
 // chooseFaults enables a few kinds of faults from a few families. A run with all of them would rarely get far with any.
@@ -46,18 +50,34 @@ func (w *world) chooseFaults() {
 		}
 	}
 	w.meanGap = pick(w.rand, time.Second, 2*time.Second, 4*time.Second)
-	w.sparesMajority, w.aimsAtRequests = w.rand.IntN(3) > 0, w.rand.IntN(4) > 0
+	w.admits = pick(w.rand, func(fault) bool { return true }, w.leavesMajority, w.leavesSameMajority)
+	w.aimsAtRequests = w.rand.IntN(4) > 0
 	if w.logSize == tinyLog { // members must fall behind
 		w.kinds = append(w.kinds, pick(w.rand, partition, paused, killed))
 	}
 	if w.rand.IntN(3) > 0 {
 		w.largeWrite = make(chan struct{})
-		w.network.OnLargeWrite = func(from, to string) {
-			if isMember(from) && isMember(to) {
-				w.writer.Store(&link{from, to})
-				signal(w.largeWrite)
-			}
+	}
+	if w.rand.IntN(3) > 0 {
+		w.snapshotWrite = make(chan link)
+	}
+	w.network.OnWrite = w.onWrite
+}
+
+// onWrite wakes the injector for the messages that it aims at.
+func (w *world) onWrite(from, to string, data []byte) {
+	if !isMember(from) || !isMember(to) {
+		return
+	}
+	if bytes.Contains(data, []byte("SnapshotVersion")) { // a field of raft.InstallSnapshotRequest
+		select {
+		case w.snapshotWrite <- link{from, to}:
+		default:
 		}
+	}
+	if len(data) > memnet.PacketSize {
+		w.writer.Store(&link{from, to})
+		signal(w.largeWrite)
 	}
 }
 
@@ -105,8 +125,8 @@ func (w *world) injectFaults(d time.Duration) {
 		if w.advanceUntil(gap, w.largeWrite) {
 			w.interrupt(*w.writer.Load())
 		}
-		if w.aimsAtRequests {
-			w.advanceUntil(ttls[0], w.sending)
+		if w.aimsAtRequests && w.rand.IntN(4) > 0 {
+			w.advanceUntil(ttls[0], pick(w.rand, w.sending, w.renewing))
 		}
 	}
 }
@@ -124,10 +144,24 @@ func (w *world) interrupt(message link) {
 	w.advance(pick(w.rand, w.meanGap, 2*lasts)) // its retransmission can take that long
 }
 
+// delaySnapshot holds up a whole snapshot, so that it arrives after the leader has sent another one, and the entries that follow.
+func (w *world) delaySnapshot(message link) {
+	const senderTimeout = 3 * time.Second
+	if w.now() < w.nextLateSnapshot || isSkipped(lateSnapshot) {
+		return
+	}
+	delay := senderTimeout + between(w.rand, 0, pick(w.rand, time.Second, 3*time.Second))
+	w.nextLateSnapshot = w.now() + recoveryTime/2 // the member must get a chance to catch up
+	w.network.Delay(message.from, message.to, delay)
+	w.begin(fault{kind: lateSnapshot, host: message.to, until: w.now() + delay})
+}
+
+func isSkipped(k kind) bool { return slices.Contains(strings.Split(*without, ","), string(k)) }
+
 // inject begins one fault.
 func (w *world) inject(k kind, target string) {
 	r, names := w.rand, w.inService()
-	if slices.Contains(strings.Split(*without, ","), string(k)) || !slices.Contains(names, target) {
+	if isSkipped(k) || !slices.Contains(names, target) {
 		return
 	}
 	defer w.reconcile()
@@ -159,8 +193,8 @@ func (w *world) inject(k kind, target string) {
 	case transfer:
 		w.transferTo(pick(r, names...), pick(r, 1, 1, 30))
 		return
-	case replacement:
-		w.beginReplacement(target)
+	case newMembers:
+		w.changeMembers(target)
 		return
 	case hostStall:
 		w.inject(hungDisk, target)
@@ -174,16 +208,21 @@ func (w *world) inject(k kind, target string) {
 	default:
 		f.host = target
 	}
-	if !w.sparesMajority || w.leavesMajority(f) {
+	if w.admits(f) {
 		w.begin(f)
 	}
 }
 
 // leavesMajority reports whether a majority would be running and connected despite another fault.
 func (w *world) leavesMajority(f fault) bool {
-	next := w.current()
-	next.faults = append(slices.Clone(next.faults), f)
-	return slices.ContainsFunc(subsets(next.voters), func(group []string) bool { return next.isConnectedMajority(group, "operator") })
+	next := w.current().with(f)
+	return slices.ContainsFunc(subsets(next.members()), func(group []string) bool { return next.isConnectedMajority(group, "operator") })
+}
+
+// leavesSameMajority reports whether a fault spares a majority that has been healthy since the last renewal of every default client.
+func (w *world) leavesSameMajority(f fault) bool {
+	t := append(slices.Clone(w.timeline), w.current().with(f))
+	return hasHealthyMajority(t, renewal{client: "operator", from: w.now() - client.DefaultTTL/3, to: hangs})
 }
 
 // leaveBareMajority prolongs the faults, and kills every follower that the majority can spare. That shows
@@ -324,85 +363,17 @@ func (w *world) transferTo(name string, tries int) {
 	})
 }
 
-// replacing tracks a member replacement. At most one runs at a time.
-type replacing struct {
-	old, joining, leaving string
-	count                 int
-	removed               chan struct{} // closed once the cluster has confirmed the removal
-	suspended             bool          // no removal begins, because a check relies on the voters
-}
-
-// beginReplacement starts a new member, which joins through a random voter.
-func (w *world) beginReplacement(old string) {
-	now, r := w.current(), &w.replacing
-	if now.changing != "" || r.old != "" || r.count == spares {
-		return
-	}
-	m := w.members[len(w.members)-spares+r.count]
-	through := pick(w.rand, now.voters...)
-	m.inService, m.join = true, w.member(through).client.String()
-	r.old, r.joining, r.count = old, m.name, r.count+1
-	w.notef("%s joins through %s to replace %s", m.name, through, old)
-	w.change(func(next *moment) { next.changing = m.name })
-}
-
-// continueReplacement removes the old member once the new one is a voter, as the manual says.
-func (w *world) continueReplacement() {
-	switch r := &w.replacing; {
-	case r.suspended:
-	case r.joining != "":
-		joined := w.member(r.joining).replica()
-		if joined == nil || joined.Role() != lease.RoleVoter {
-			return
-		}
-		w.notef("%s is a voter; removing %s", r.joining, r.old)
-		w.change(func(m *moment) {
-			m.voters, m.changing = append(slices.DeleteFunc(m.voters, func(name string) bool { return name == r.old }), r.joining), r.old
-		})
-		if w.rand.IntN(2) == 0 {
-			w.transferTo(r.joining, 1)
-		}
-		old, removed := r.old, make(chan struct{})
-		r.joining, r.leaving, r.removed = "", old, removed
-		w.tasks.Go(func() { w.remove(old, removed) })
-	case r.leaving != "" && isClosed(r.removed):
-		w.notef("%s was removed", r.leaving)
-		m := w.member(r.leaving)
-		m.inService = false
-		w.kill(m, false)
-		w.change(func(m *moment) { m.changing = "" })
-		r.old, r.leaving = "", ""
-	}
-}
-
-// remove retries until the member is removed, and then closes removed.
-func (w *world) remove(name string, removed chan<- struct{}) {
-	for sleep(w.ctx, time.Second) {
-		if w.operator.Admin().RemoveMember(w.ctx, name) == nil {
-			close(removed)
-			return
-		}
-	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // healMajority ends the faults of a random majority and of the clients, and returns that majority. Its
 // disks may be slow. The other members keep their faults until the recovery has been checked.
 func (w *world) healMajority() (healthy []string) {
 	now := w.current()
-	healthy = shuffled(w.rand, now.voters)
+	healthy = shuffled(w.rand, now.members())
 	if w.rand.IntN(4) > 0 { // leave out the members with the worst faults
 		slices.SortStableFunc(healthy, func(a, b string) int { return now.severity(a) - now.severity(b) })
 	}
-	healthy = healthy[:now.majority()]
+	for now.isMajority(healthy[:len(healthy)-1]) {
+		healthy = healthy[:len(healthy)-1]
+	}
 	w.notef("healing %v", healthy)
 	isHealthy := func(host string) bool { return slices.Contains(healthy, host) || slices.Contains(w.clientHosts, host) }
 	var remaining []fault

@@ -1,360 +1,183 @@
 package stack
 
 import (
-	"math/bits"
+	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/client"
 )
 
-// loss describes a holder whose deadline has passed.
-type loss struct {
-	client  string
-	ttl     time.Duration
-	renewed time.Duration // when it sent its last acknowledged renewal
-	isRun   bool          // the deadline is the earlier one, at which distlock run stops its command
+// renewal is the period that begins when a holder sends its last acknowledged renewal, and in which it needs the next one.
+type renewal struct {
+	client   string
+	ttl      time.Duration
+	from, to time.Duration
 }
 
-func (l loss) deadline() time.Duration {
-	if l.isRun {
-		return l.renewed + l.ttl*7/12
+// isPromised is the promise in "Healthy holders keep their locks" in docs/semantics.md:
+//
+//	With the default TTL, a holder keeps its lock, also under run, as long as the same majority stays
+//	connected to each other and to it, without packet loss, on disks that sync within 0.8 s.
+//	To survive several elections between two renewals, they must sync within 0.1 s.
+//
+// If a seed breaks it, fix the product or change the manual. Do not add an exception here.
+func isPromised(t timeline, r renewal) bool {
+	return r.ttl == client.DefaultTTL && hasHealthyMajority(t, r)
+}
+
+func hasHealthyMajority(t timeline, r renewal) bool {
+	t = t.during(r.from, r.to)
+	syncLimit := slowSync
+	if elections := t[len(t)-1].term - t[0].term; elections > 1 {
+		syncLimit = 100 * time.Millisecond
 	}
-	return l.renewed + l.ttl*5/6
-}
-
-// isPromised reports whether the manual promises that the holder keeps its lock; see "Healthy holders keep their
-// locks" in docs/semantics.md. It does if, for some majority, the faults justify no pause of renewals beyond
-// "nearly half" of the TTL. For distlock run it is a quarter, less the time to leave a silent connection.
-func isPromised(t timeline, l loss) bool {
-	survives := l.ttl * 45 / 100
-	if l.isRun {
-		survives = l.ttl/4 - min(l.ttl/8, detectTime)
-	}
-	return slices.ContainsFunc(subsets(t[len(t)-1].voters), func(group []string) bool { return t.justifiedPause(group, l) <= survives })
-}
-
-// isLossy reports whether a group depends on a link that loses packets, but too few for anyone to give up on it.
-// distlock run also has no time to leave a follower that forwards its renewal over such a link.
-func (m moment) isLossy(group []string, l loss) bool {
-	return slices.ContainsFunc(m.faults, func(f fault) bool {
-		slowsLeader := f.hits(m.leader) && (l.isRun || !slices.Contains(group, m.leader))
-		return f.kind == lossy && (slowsLeader || f.hits(l.client))
+	return slices.ContainsFunc(subsets(t[0].members()), func(group []string) bool {
+		return !slices.ContainsFunc(t, func(m moment) bool {
+			hasSlowDisk := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > syncLimit })
+			return hasSlowDisk || !m.isConnectedMajority(group, r.client)
+		})
 	})
 }
 
-// hasLossyLink reports whether packets get lost between a member and another one.
-func (m moment) hasLossyLink(member string) bool {
-	return slices.ContainsFunc(m.voters, func(other string) bool {
-		return m.link(member, other) == memnet.Lossy || m.link(other, member) == memnet.Lossy
-	})
-}
-
-// isConnectedMajority reports whether a majority runs and is connected, to each other and to the client.
-func (m moment) isConnectedMajority(group []string, client string) bool {
-	for _, a := range group {
-		isCutOff := slices.ContainsFunc(group, func(b string) bool { return !m.connects(a, b) })
-		if isCutOff || !m.connects(a, client) || !slices.Contains(m.voters, a) {
-			return false
+// checkRenewal judges the time since a holder sent its last acknowledged renewal. Call it when the next one is
+// acknowledged, and when the hold ends. lost is the lock's error.
+func (w *world) checkRenewal(u user, lock string, sent time.Duration, lost error) {
+	w.mu.Lock()
+	t := w.timeline
+	w.mu.Unlock()
+	due, runDeadline := sent+realTime(u.ttl/3, u.rate), sent+realTime(u.ttl*7/12, u.rate)
+	inProgram, underRun := renewal{u.host, u.ttl, sent, w.now()}, renewal{u.host, u.ttl, sent, min(w.now(), runDeadline)}
+	if u.ttl == client.DefaultTTL && w.now() > due+500*time.Millisecond {
+		w.count("delayed renewals with the default TTL")
+		if isPromised(t, underRun) {
+			w.count("delayed renewals with the default TTL and a promise")
 		}
 	}
-	return len(group) >= m.majority()
-}
-
-const (
-	// reconnectTime is how long members and clients may need to find each other after an outage.
-	reconnectTime = 2 * time.Second
-	// detectTime is how long it takes to give up on a silent leader or connection.
-	detectTime = time.Second
-	// stuckTransferTime is how long Raft rejects changes if the target of a transfer falls silent.
-	stuckTransferTime = 4 * time.Second
-	// aftermath is how long after a pause the cluster may still be busy with it. That justifies no pause by itself.
-	aftermath     = 3 * time.Second
-	electionSyncs = 4
-	// lateSyncs is what a late renewal waits for: the write of its lease's mark, and the write that clears it.
-	lateSyncs = 2
-)
-
-// pause is what renewals may still have to wait for: first some time, and then some syncs.
-type pause struct {
-	time    time.Duration
-	syncs   float64
-	ended   time.Duration // when it was last in progress
-	slowest time.Duration // the longest sync time that it has had to accept
-}
-
-func (p *pause) extendTo(d time.Duration, syncs float64) {
-	p.time, p.syncs = max(p.time, d), max(p.syncs, syncs)
-}
-
-// pass lets a moment pass, and returns when the pause ended.
-func (p *pause) pass(m moment, to time.Duration, group []string, client string) time.Duration {
-	from, syncTime := m.at, m.electionSyncTime(client)
-	if p.syncs < 0.01 {
-		p.syncs, p.slowest = 0, 0
-	} else {
-		p.slowest = max(p.slowest, syncTime)
+	if lost != nil {
+		w.notef("%s lost %s (TTL %v, renewed at %.3f): %v", u.host, lock, u.ttl, sent.Seconds(), lost)
+		w.checkLoss(t, inProgram, "in a program")
 	}
-	// An election may use a slow disk of the group, or one that was needed when it began, unless that counts as hung.
-	slow := max(m.slowestSync(group), min(p.slowest, m.slowestSync(m.voters)))
-	syncTime = max(syncTime, min(slow, detectTime))
-	if m.isDown(m.leader) && syncTime > slowSync { // a leader that was told to stop waits for its disk, and then exits
-		p.ended = to
-		return to
-	}
-	waited := min(p.time, to-from)
-	synced := min(time.Duration(p.syncs*float64(syncTime)), to-from-waited)
-	p.time, p.syncs = p.time-waited, p.syncs-float64(synced)/float64(syncTime)
-	if waited+synced > time.Microsecond {
-		p.ended = from + waited + synced
-	}
-	return from + waited + synced
-}
-
-// justifiedPause returns for how much of the time before a loss the faults keep a group from renewing leases.
-func (t timeline) justifiedPause(group []string, l loss) (total time.Duration) {
-	p := pause{ended: -hangs}
-	for i := 1; i < len(t) && t[i].at < l.deadline(); i++ {
-		end := l.deadline()
-		if i+1 < len(t) {
-			end = min(end, t[i+1].at)
-		}
-		m := t[i]
-		paused := end
-		if m.isConnectedMajority(group, l.client) && !m.isLossy(group, l) {
-			t[:i+1].justify(&p, group, l)
-			paused = p.pass(m, end, group, l.client)
-		} else {
-			p.extendTo(reconnectTime+detectTime, electionSyncs+lateSyncs)
-			p.ended = end
-		}
-		total += max(paused-max(m.at, l.renewed), 0)
-		mayHandOver := m.isTransferring() || (m.leader != "" && m.hasMuchSlowerDisk(m.leader))
-		if i+1 < len(t) && mayHandOver && t[i+1].term != m.term { // renewals pause before the term ends
-			total += max(end-max(paused, end-detectTime, l.renewed), 0)
-		}
-		if total > 0 && m.leader != t[i-1].leader && m.hasLossyLink(m.leader) { // a follower may forward the renewal over that link
-			total += detectTime
-		}
-	}
-	return total
-}
-
-// justify extends a pause for what has changed at the last moment. Renewals need no disk, so disks count only
-// if the leader changes, or if the client renews late. An election counts only if a fault gave a reason for it.
-func (t timeline) justify(p *pause, group []string, l loss) {
-	m, before := t[len(t)-1], t[len(t)-2]
-	isRecent := m.at < p.ended+aftermath
-	if len(m.faults) > len(before.faults) {
-		f := m.faults[len(m.faults)-1]
-		delay, syncs := m.delayBy(f, group, l)
-		if f.kind == forgotten && delay > 0 { // the search for a connection comes on top of an election
-			delay += min(p.time, detectTime)
-		}
-		hitsFollower := f.host != m.leader && slices.Contains(m.voters, f.host)
-		if f.kind == forgotten && hitsFollower && p.ended > l.renewed { // it may be forwarding the renewal, and gets time for that
-			delay = max(delay, l.ttl/3)
-		}
-		p.extendTo(delay, syncs)
-	}
-	slowsDown := slices.ContainsFunc(group, func(member string) bool { return m.syncTime(member) > before.syncTime(member) })
-	mayBeMarked := p.ended > l.renewed // then its next renewal waits for the disks
-	mayBeLeaving := m.isTransferring() || (before.leader != "" && before.mayReplace(before.leader, group))
-	if slowsDown && (isRecent || mayBeMarked || mayBeLeaving) {
-		p.extendTo(0, electionSyncs)
-	}
-	termEnds := before.leader != "" && (m.leader != before.leader || m.term != before.term)
-	if termEnds && t.hadRecently(func(m moment) bool { return m.mayReplace(before.leader, group) }) {
-		p.extendTo(0, electionSyncs)
-		if !isRecent || m.leader == "" {
-			p.extendTo(detectTime, 0)
-		}
+	if lost != nil || w.now() > runDeadline {
+		w.notef("%s would have lost %s under run (TTL %v, renewed at %.3f)", u.host, lock, u.ttl, sent.Seconds())
+		w.checkLoss(t, underRun, "under run")
 	}
 }
 
-// delayBy returns the time and the syncs that a new fault may cost, apart from an election.
-func (m moment) delayBy(f fault, group []string, l loss) (time.Duration, float64) {
+// checkLoss fails if the manual promises that the holder keeps its lock, and counts the loss if only its TTL was too short.
+func (w *world) checkLoss(t timeline, r renewal, where string) {
 	switch {
-	case m.blocksTransfer(f):
-		return stuckTransferTime, lateSyncs
-	case f.kind == transfer:
-		return detectTime, 0
-	case f.kind == forgotten, f.kind == reset: // a member's connections include those of its clients
-		if f.hits(m.leader) || f.hits(l.client) || slices.Contains(group, f.host) {
-			return detectTime, lateSyncs
-		}
-	case m.leader != "" && !slices.Contains(group, m.leader) && slices.ContainsFunc(m.voters, f.hits): // the leader may lose its majority
-		return detectTime, lateSyncs
-	case f.hits(m.leader) && l.isRun: // a follower that forwards the renewal loses the leader, and waits for the next
-		return 2 * detectTime, lateSyncs
+	case isPromised(t, r):
+		w.failf("BROKEN PROMISE: %s loses its lock %s", r.client, where)
+	case hasHealthyMajority(t, r):
+		w.count(fmt.Sprintf("losses despite a healthy majority, TTL %v, %s", r.ttl, where))
 	}
-	return 0, 0
 }
 
-// blocksTransfer reports whether a new fault can leave a transfer waiting for its target. One that is cut off beforehand is refused.
-func (m moment) blocksTransfer(f fault) bool {
-	if f.kind == transfer {
-		return max(m.link(m.leader, f.host), m.link(f.host, m.leader)) == memnet.Lossy
-	}
-	return slices.ContainsFunc(m.faults, func(t fault) bool {
-		return t.kind == transfer && t.host != m.leader && f.hits(t.host) && !m.connects(m.leader, t.host)
-	})
+// lossBounds has the highest accepted share of seeds with each kind of loss. docs/dev/testing.md has the measured ones.
+// It counts seeds because they are independent, unlike the losses within one.
+var lossBounds = map[string]float64{
+	"losses despite a healthy majority, TTL 5s, in a program":  0.08,
+	"losses despite a healthy majority, TTL 5s, under run":     0.2,
+	"losses despite a healthy majority, TTL 10s, in a program": 0.03,
+	"losses despite a healthy majority, TTL 10s, under run":    0.08,
 }
 
-func (t timeline) hadRecently(condition func(moment) bool) bool {
-	for i := len(t) - 1; i >= 0; i-- {
-		if condition(t[i]) {
-			return true
-		}
-		if t[i].at < t[len(t)-1].at-aftermath {
-			break
-		}
+// exceedsBound is a one-sided binomial test. It reports whether a true share of bound would give that many hits less than once in a million runs.
+func exceedsBound(hits, seeds int, bound float64) bool {
+	logFactorial := func(n int) float64 {
+		log, _ := math.Lgamma(float64(n + 1))
+		return log
 	}
-	return false
+	chance := 0.0
+	for k := hits; k <= seeds; k++ {
+		logWays := logFactorial(seeds) - logFactorial(k) - logFactorial(seeds-k)
+		chance += math.Exp(logWays + float64(k)*math.Log(bound) + float64(seeds-k)*math.Log(1-bound))
+	}
+	return chance < 1e-6
 }
 
-func (m moment) slowestSync(group []string) (slowest time.Duration) {
-	for _, member := range group {
-		slowest = max(slowest, m.syncTime(member))
-	}
-	return slowest
-}
-
-// electionSyncTime returns the sync time of the fastest connected majority, or of a slower successor that an operator has named.
-func (m moment) electionSyncTime(client string) time.Duration {
-	fastest := hangs
-	for _, group := range subsets(m.voters) {
-		if m.isConnectedMajority(group, client) {
-			fastest = min(fastest, m.slowestSync(group))
+func TestExceedsBound(t *testing.T) {
+	for _, row := range []struct {
+		hits, seeds int
+		want        bool
+	}{
+		{0, 0, false}, {5, 5, false}, {7, 7, true}, // 0.1 to the power of 5 and of 7
+		{27, 100, false}, {28, 100, true},
+		{0, 2000, false}, {200, 2000, false}, {260, 2000, false}, {275, 2000, true},
+	} {
+		if got := exceedsBound(row.hits, row.seeds, 0.1); got != row.want {
+			t.Errorf("exceedsBound(%d, %d, 0.1) = %v, want %v", row.hits, row.seeds, got, row.want)
 		}
 	}
-	for _, f := range m.faults {
-		if f.kind == transfer {
-			fastest = max(fastest, m.syncTime(f.host))
+	for loss, bound := range lossBounds {
+		if exceedsBound(fixedSeeds, fixedSeeds, bound) {
+			t.Errorf("the fixed seeds alone can exceed the bound for %s", loss)
 		}
 	}
-	return fastest
-}
-
-func (m moment) isTransferring() bool {
-	return slices.ContainsFunc(m.faults, func(f fault) bool { return f.kind == transfer })
-}
-
-// mayReplace reports whether a fault or an operator gives the cluster a reason to replace a leader.
-func (m moment) mayReplace(leader string, group []string) bool {
-	wasDisconnected := slices.ContainsFunc(group, func(member string) bool { return m.has(member, forgotten) })
-	isInGroup := slices.Contains(group, leader) && m.isConnectedMajority(group, leader)
-	return !isInGroup || m.isTransferring() || wasDisconnected || m.hasMuchSlowerDisk(leader)
-}
-
-// hasMuchSlowerDisk reports whether a majority has much faster disks, so that a leader transfers its role unasked.
-func (m moment) hasMuchSlowerDisk(leader string) bool {
-	muchFaster := 0
-	for _, member := range append(slices.Clone(m.voters), m.changing) {
-		if member != "" && !m.isDown(member) && 2*m.syncTime(member) < m.syncTime(leader) {
-			muchFaster++
-		}
-	}
-	return muchFaster > len(m.voters)/2
-}
-
-func subsets(list []string) (all [][]string) {
-	for mask := uint(1); mask < 1<<len(list); mask++ {
-		var subset []string
-		for rest := mask; rest != 0; rest &= rest - 1 {
-			subset = append(subset, list[bits.TrailingZeros(rest)])
-		}
-		all = append(all, subset)
-	}
-	return all
 }
 
 func TestPromise(t *testing.T) {
 	const s = time.Second
-	disks := func(n1, n2, n3 time.Duration) fault {
-		return fault{kind: unevenDisks, syncs: map[string]time.Duration{"n1": n1, "n2": n2, "n3": n3}}
+	disk := func(member string, syncTime time.Duration) fault {
+		return fault{kind: slowDisk, syncs: map[string]time.Duration{member: syncTime}}
 	}
-	kill := func(member string) fault { return fault{kind: killed, host: member} }
-	cut := func(links ...link) fault { return fault{kind: partition, cuts: links} }
-	at := func(when time.Duration, leader string, faults ...fault) moment {
-		return moment{at: when, leader: leader, faults: faults, voters: []string{"n1", "n2", "n3"}}
+	on := func(k kind, host string) fault { return fault{kind: k, host: host} }
+	between := func(k kind, from, to string) fault { return fault{kind: k, cuts: []link{{from, to}}} }
+	at := func(when time.Duration, faults ...fault) moment {
+		return moment{at: when, faults: faults, voters: []string{"n1", "n2", "n3"}}
 	}
-	forget := fault{kind: forgotten, host: "n1"}
-	forgottenInTurn := timeline{at(11*s, "n1", forget), at(11*s, "n1"), at(12*s, "n1", fault{kind: forgotten, host: "n2"})}
-	lossyLink := fault{kind: lossy, cuts: []link{{"n1", "n2"}, {"n2", "n1"}}}
-	reelectedOverLossyLink := timeline{at(1*s, "n1", lossyLink), at(11*s, "n1", lossyLink, forget), at(12*s, "", lossyLink), at(13*s, "n1", lossyLink)}
-	joining := func(m moment) moment {
+	withN4 := func(m moment) moment {
 		m.changing = "n4"
 		return m
 	}
-	elected := func(m moment) moment {
-		m.term = 1
-		return m
+	after := func(elections uint64, faults ...fault) timeline {
+		m := at(11*s, faults...)
+		m.term = elections
+		return timeline{m}
 	}
-	// n1 leads at first, and the last acknowledged renewal is sent at 10 s.
+	down := on(killed, "n1") // leaves n2 and n3 as the only majority
+	// The renewal lasts from 10 to 20 s.
 	for name, row := range map[string]struct {
-		changes  timeline
-		ttl      time.Duration
-		promised bool
+		changes timeline
+		want    bool
 	}{
-		"no fault":                {nil, 5 * s, true},
-		"all disks hang":          {timeline{at(11*s, "n1", disks(hangs, hangs, hangs))}, 5 * s, true},
-		"the leader's disk hangs": {timeline{at(11*s, "n1", disks(hangs, 0, 0))}, 5 * s, true},
-		"a member with a hung disk makes the majority": {timeline{at(1*s, "n2", disks(hangs, 0, 0)), at(11*s, "n2", disks(hangs, 0, 0), kill("n3"))}, 5 * s, true},
-		"the leader changes without a reason":          {timeline{at(11*s, "n2", disks(hangs, hangs, hangs))}, 5 * s, true},
-		"the leader is lost without a reason":          {timeline{at(9*s, "", disks(hangs, hangs, hangs))}, 30 * s, true},
-		"a transfer is refused while all disks hang": {timeline{
-			at(5*s, "n1", disks(hangs, hangs, hangs)), at(11*s, "n1", disks(hangs, hangs, hangs), fault{kind: transfer, host: "n2"}),
-		}, 5 * s, true},
-		"a member returns just before the leader dies": {timeline{at(1*s, "n1", kill("n3")), at(9*s, "n1"), at(11*s, "", kill("n1"))}, 30 * s, true},
-		"the leader dies": {timeline{at(11*s, "", kill("n1"))}, 5 * s, true},
-		"the leader dies, syncs take 0.8 s, TTL 10 s": {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 10 * s, true},
-		"the leader dies, syncs take 0.8 s, TTL 5 s":  {timeline{at(11*s, "", kill("n1"), disks(0, slowSync, slowSync))}, 5 * s, false},
-		"the leader dies, another disk hangs":         {timeline{at(11*s, "", kill("n1"), disks(0, hangs, 0))}, 30 * s, false},
-		"disks hang during a transfer": {timeline{
-			elected(at(11*s, "n1", fault{kind: transfer, host: "n2"}, disks(hangs, hangs, hangs))),
-		}, 30 * s, false},
-		"the leader's connections are forgotten":    {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1")}, 5 * s, true},
-		"they are forgotten again in its next term": {timeline{at(11*s, "n1", forget), at(12*s, ""), at(13*s, "n1", forget)}, 5 * s, false},
-		"a follower's are forgotten next, TTL 5 s":  {forgottenInTurn, 5 * s, false},
-		"a follower's are forgotten next, TTL 10 s": {forgottenInTurn, 10 * s, true},
-		"a follower has a lossy link, TTL 5 s":      {timeline{at(1*s, "n1", lossyLink)}, 5 * s, true},
-		"and the leader changes, TTL 5 s":           {reelectedOverLossyLink, 5 * s, false},
-		"and the leader changes, TTL 10 s":          {reelectedOverLossyLink, 10 * s, true},
-		"two members die":                           {timeline{at(11*s, "n1", kill("n2"), kill("n3"))}, 30 * s, false},
-		"two members were down long before":         {timeline{at(1*s, "n1", kill("n2"), kill("n3")), at(2*s, "n1")}, 5 * s, true},
-		"a member dies while another joins":         {timeline{joining(at(11*s, "n1", kill("n2")))}, 30 * s, false},
-		"the leader is cut off in one direction":    {timeline{at(11*s, "n1", cut(link{"n1", "n2"}, link{"n1", "n3"}))}, 10 * s, true},
-		"the client does not reach the leader":      {timeline{at(11*s, "n1", cut(link{"holder", "n1"}))}, 10 * s, true},
-		"the client reaches only one member":        {timeline{at(11*s, "n1", cut(link{"holder", "n1"}, link{"n2", "holder"}))}, 30 * s, false},
+		"no fault":                              {nil, true},
+		"a minority is down":                    {timeline{at(11*s, down)}, true},
+		"a majority is down":                    {timeline{at(11*s, down, on(stopped, "n2"))}, false},
+		"a majority was down before":            {timeline{at(1*s, down, on(killed, "n2")), at(10 * s)}, true},
+		"a majority is still down":              {timeline{at(1*s, down, on(killed, "n2")), at(11 * s)}, false},
+		"a majority is down afterward":          {timeline{at(20*s, down, on(killed, "n2"))}, true},
+		"the same member fails twice":           {timeline{at(11*s, down), at(12 * s), at(13*s, on(paused, "n1"))}, true},
+		"two members fail in turn":              {timeline{at(11*s, down), at(12 * s), at(13*s, on(paused, "n2"))}, false},
+		"a link to the minority is cut":         {timeline{at(11*s, down, between(partition, "n2", "n1"))}, true},
+		"a link within the majority is cut":     {timeline{at(11*s, down, between(partition, "n2", "n3"))}, false},
+		"the holder cannot reach the minority":  {timeline{at(11*s, down, between(clientCut, "holder", "n1"))}, true},
+		"the holder cannot reach the majority":  {timeline{at(11*s, down, between(clientCut, "holder", "n2"))}, false},
+		"the majority cannot reach the holder":  {timeline{at(11*s, down, between(clientCut, "n2", "holder"))}, false},
+		"another client is cut off":             {timeline{at(11*s, down, between(clientCut, "rival", "n2"))}, true},
+		"the minority loses packets":            {timeline{at(11*s, between(lossy, "n1", "n2"))}, true},
+		"the majority loses packets":            {timeline{at(11*s, down, between(lossy, "n2", "n3"))}, false},
+		"the majority loses a snapshot":         {timeline{at(11*s, down, on(lateSnapshot, "n3"))}, false},
+		"a firewall drops the holder's packets": {timeline{at(11*s, on(forgotten, "holder"))}, false},
+		"the holder loses packets":              {timeline{at(11*s, down, between(lossy, "holder", "n3"))}, false},
+		"a disk of the minority hangs":          {timeline{at(11*s, disk("n1", hangs))}, true},
+		"syncs take 0.8 s":                      {after(1, down, disk("n2", 800*time.Millisecond)), true},
+		"syncs take longer":                     {after(0, down, disk("n2", 801*time.Millisecond)), false},
+		"many elections, syncs take 0.1 s":      {after(5, down, disk("n2", 100*time.Millisecond)), true},
+		"two elections, syncs take longer":      {after(2, down, disk("n2", 101*time.Millisecond)), false},
+		"three of four run during a change":     {timeline{withN4(at(1*s, down))}, true},
+		"two of four run during a change":       {timeline{withN4(at(1*s, down, on(killed, "n4")))}, false},
+		"an operator transfers the leadership":  {timeline{at(11*s, down, on(transfer, "n2"))}, true},
 	} {
-		faults := append(timeline{at(0, "n1")}, row.changes...)
-		if got := isPromised(faults, loss{client: "holder", ttl: row.ttl, renewed: 10 * s}); got != row.promised {
-			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
+		faults := append(timeline{at(0)}, row.changes...)
+		if got := isPromised(faults, renewal{"holder", client.DefaultTTL, 10 * s, 20 * s}); got != row.want {
+			t.Errorf("%s: isPromised = %v, want %v", name, got, row.want)
 		}
-	}
-}
-
-// The faults begin at 1 s, the last renewal is sent at 10 s, and n1's term ends just before the deadline of distlock run.
-func TestPromiseCountsThePauseBeforeATransfer(t *testing.T) {
-	for name, row := range map[string]struct {
-		cause    fault
-		promised bool
-	}{
-		"an operator transfers":     {fault{kind: transfer, host: "n2"}, false},
-		"the leader's disk is slow": {fault{kind: unevenDisks, syncs: map[string]time.Duration{"n1": slowSync}}, false},
-		"a follower's disk is slow": {fault{kind: unevenDisks, syncs: map[string]time.Duration{"n3": slowSync}}, true},
-	} {
-		voters := []string{"n1", "n2", "n3"}
-		faults := timeline{
-			{leader: "n1", voters: voters},
-			{at: time.Second, leader: "n1", voters: voters, faults: []fault{row.cause}},
-			{at: 12500 * time.Millisecond, term: 1, voters: voters, faults: []fault{row.cause}},
-		}
-		lost := loss{client: "holder", ttl: 5 * time.Second, renewed: 10 * time.Second, isRun: true}
-		if got := isPromised(faults, lost); got != row.promised {
-			t.Errorf("%s: isPromised = %v, want %v", name, got, row.promised)
+		if isPromised(faults, renewal{"holder", 10 * s, 10 * s, 20 * s}) {
+			t.Errorf("%s: isPromised = true for a TTL of 10 s, want false", name)
 		}
 	}
 }

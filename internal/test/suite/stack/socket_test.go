@@ -213,14 +213,16 @@ func (s *socketScript) hold(name string) {
 	}
 }
 
-// socketProblem returns "" if the sockets work at those of the given members that reach the leader; nil means all voters.
+// socketProblem returns "" if the sockets work at those of the given voters that reach the leader; nil means all.
 // It advances the world by up to socketTimeout.
 func (w *world) socketProblem(members []string) string {
 	now := w.current()
 	if members == nil {
 		members = now.voters
 	}
-	members = slices.DeleteFunc(slices.Clone(members), func(member string) bool { return !now.connects(member, now.leader) })
+	members = slices.DeleteFunc(slices.Clone(members), func(member string) bool {
+		return !slices.Contains(now.voters, member) || !now.connects(member, now.leader)
+	})
 	ctx, cancel := context.WithTimeout(w.ctx, socketTimeout)
 	defer cancel()
 	problems, done := make([]string, len(members)), make(chan struct{})

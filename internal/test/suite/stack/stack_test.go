@@ -16,6 +16,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -43,17 +44,23 @@ func ignoreStoppedRaft() {
 	}
 }
 
-// play runs one seed. It returns the report of its failure or "", and how many snapshots members have installed.
-func play(t *testing.T, seed uint64) (report string, snapshots int) {
+// fixedSeeds is how many seeds every run of the exploration plays.
+const fixedSeeds = 3
+
+// play runs one seed. It returns the report of its failure or "", and what it has counted.
+func play(t *testing.T, seed uint64) (report string, counted tally) {
 	defer ignoreStoppedRaft()
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		defer w.close()
 		w.run()
-		report, snapshots = w.report(), int(w.installed.Load())
+		report = w.report()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		counted = maps.Clone(w.tally)
 	})
-	return report, snapshots
+	return report, counted
 }
 
 // world is one run. Only the test's goroutine injects faults and uses rand.
@@ -75,16 +82,19 @@ type world struct {
 	cluster
 	consensus
 	injector
+	membership
 	workload
 
 	mu       sync.Mutex
 	timeline timeline
+	tally    tally
 	trace    []string
 	failure  string // the first one
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir()}
+	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(), tally: make(tally)}
+	w.changeWrite = make(chan struct{})
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.latency = pick(w.rand, 100*time.Microsecond, 500*time.Microsecond, 2*time.Millisecond)
 	w.network = memnet.NewNetwork(w.latency)
@@ -148,10 +158,12 @@ func (w *world) advanceUntil(d time.Duration, signal <-chan struct{}) bool {
 		case <-time.After(min(tick, end-w.now())):
 		case <-signal:
 			return true
+		case message := <-w.snapshotWrite:
+			w.delaySnapshot(message)
 		}
 		w.endFaults(func(f fault) bool { return f.until <= w.now() })
 		w.reconcile()
-		w.continueReplacement()
+		w.finishChange()
 	}
 	return false
 }
@@ -178,6 +190,15 @@ func (w *world) notef(format string, args ...any) {
 	if w.failure == "" {
 		w.trace = append(w.trace, fmt.Sprintf("%8.3f ", w.now().Seconds())+fmt.Sprintf(format, args...))
 	}
+}
+
+// tally counts events by name.
+type tally map[string]int
+
+func (w *world) count(event string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.tally[event]++
 }
 
 // failf ends the run.

@@ -12,11 +12,12 @@ import (
 type incident struct {
 	name             string
 	members          int
-	leader, follower kind    // "" for none
-	forgets          bool    // the clients' connections
-	oneName          bool    // the clients know all members by one name
-	unary            bool    // the clients do not use the stream
-	ttl, runTTL      float64 // the shortest that survive, in seconds, in a program and under distlock run
+	leader, follower kind          // "" for none
+	forgets          bool          // the clients' connections
+	oneName          bool          // the clients know all members by one name
+	unary            bool          // the clients do not use the stream
+	syncTime         time.Duration // of all disks; 0 for fast ones
+	ttl, runTTL      float64       // the shortest that survive, in seconds, in a program and under distlock run
 }
 
 var incidents = []incident{
@@ -31,6 +32,7 @@ var incidents = []incident{
 	{name: "follower frozen, connections forgotten", members: 3, follower: paused, forgets: true, ttl: 3, runTTL: 3},
 	{name: "rolling restart", members: 3, leader: stopped, ttl: 3, runTTL: 3},
 	{name: "one name, leader loses power", members: 3, leader: powerCut, oneName: true, ttl: 3, runTTL: 5},
+	{name: "slow disks, leader loses power", members: 3, leader: powerCut, syncTime: slowSync, ttl: 10, runTTL: 30},
 }
 
 // fail begins a fault that does not end.
@@ -59,6 +61,10 @@ func (w *world) strike(row incident) {
 	} else if row.follower != "" {
 		w.fail(row.follower, followers[0])
 	}
+	for _, m := range w.members {
+		w.begin(fault{kind: slowDisk, until: hangs, syncs: map[string]time.Duration{m.name: row.syncTime}})
+	}
+	w.reconcile()
 	if row.forgets {
 		w.fail(forgotten, w.clientHosts...)
 	}

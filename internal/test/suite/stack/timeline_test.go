@@ -2,6 +2,7 @@ package stack
 
 import (
 	"fmt"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -11,23 +12,24 @@ import (
 type kind string
 
 const (
-	slowDisk    kind = "slow disk"
-	hungDisk    kind = "hung disk"
-	unevenDisks kind = "uneven disks"
-	allDisks    kind = "all disks stall"
-	powerCut    kind = "power cut"
-	blackout    kind = "blackout" // a power cut of every member
-	killed      kind = "kill"
-	stopped     kind = "stop" // as by SIGTERM
-	paused      kind = "pause"
-	hostStall   kind = "stalled host"     // a hung disk and a pause, which end separately
-	partition   kind = "partition"        // between members
-	clientCut   kind = "client partition" // between a client and members
-	lossy       kind = "packet loss"      // between members, or between a client and members
-	reset       kind = "reset connections"
-	forgotten   kind = "forgotten connections"
-	transfer    kind = "transfer"
-	replacement kind = "replacement"
+	slowDisk     kind = "slow disk"
+	hungDisk     kind = "hung disk"
+	unevenDisks  kind = "uneven disks"
+	allDisks     kind = "all disks stall"
+	powerCut     kind = "power cut"
+	blackout     kind = "blackout" // a power cut of every member
+	killed       kind = "kill"
+	stopped      kind = "stop" // as by SIGTERM
+	paused       kind = "pause"
+	hostStall    kind = "stalled host"     // a hung disk and a pause, which end separately
+	partition    kind = "partition"        // between members
+	clientCut    kind = "client partition" // between a client and members
+	lossy        kind = "packet loss"      // between members, or between a client and members
+	reset        kind = "reset connections"
+	forgotten    kind = "forgotten connections"
+	transfer     kind = "transfer"
+	newMembers   kind = "membership change"
+	lateSnapshot kind = "late snapshot" // the packets of a snapshot are lost until its sender has given up
 )
 
 const (
@@ -49,11 +51,6 @@ type fault struct {
 type link struct{ from, to string }
 
 func (l link) String() string { return l.from + ">" + l.to }
-
-// hits reports whether a fault affects a host's process or links.
-func (f fault) hits(host string) bool {
-	return host != "" && (f.host == host || slices.ContainsFunc(f.cuts, func(l link) bool { return l.from == host || l.to == host }))
-}
 
 func (f fault) String() string {
 	switch {
@@ -77,6 +74,11 @@ type moment struct {
 
 // timeline is in order of time.
 type timeline []moment
+
+func (m moment) with(f fault) moment {
+	m.faults = append(slices.Clone(m.faults), f)
+	return m
+}
 
 func (m moment) has(host string, kinds ...kind) bool {
 	return slices.ContainsFunc(m.faults, func(f fault) bool { return f.host == host && slices.Contains(kinds, f.kind) })
@@ -109,15 +111,64 @@ func (m moment) link(from, to string) memnet.Link {
 	return state
 }
 
-// connects reports whether two hosts run and reach each other.
+// connects reports whether two hosts run and reach each other without packet loss.
 func (m moment) connects(a, b string) bool {
-	return !m.isDown(a) && !m.isDown(b) && m.link(a, b) == memnet.Up && m.link(b, a) == memnet.Up
+	isUp := func(host string) bool { return !m.isDown(host) && !m.has(host, forgotten, lateSnapshot) }
+	return isUp(a) && isUp(b) && m.link(a, b) == memnet.Up && m.link(b, a) == memnet.Up
 }
 
-// majority returns how many of the voters are a majority, whether or not the changing member is one.
-func (m moment) majority() int {
-	if m.changing != "" {
-		return (len(m.voters)+1)/2 + 1
+// members returns the voters and the changing member.
+func (m moment) members() []string {
+	if m.changing == "" {
+		return m.voters
 	}
-	return len(m.voters)/2 + 1
+	return append(slices.Clone(m.voters), m.changing)
+}
+
+// isMajority reports whether a group is a majority both with and without the changing member.
+func (m moment) isMajority(group []string) bool {
+	return isMajorityOf(m.voters, group) && isMajorityOf(m.members(), group)
+}
+
+func isMajorityOf(voters, group []string) bool {
+	count := 0
+	for _, name := range group {
+		if slices.Contains(voters, name) {
+			count++
+		}
+	}
+	return count > len(voters)/2
+}
+
+// isConnectedMajority reports whether a group is a majority that is connected, to each other and to the client.
+func (m moment) isConnectedMajority(group []string, client string) bool {
+	for _, a := range group {
+		isCutOff := slices.ContainsFunc(group, func(b string) bool { return !m.connects(a, b) })
+		if isCutOff || !m.connects(a, client) {
+			return false
+		}
+	}
+	return m.isMajority(group)
+}
+
+// during returns the moments that overlap a period.
+func (t timeline) during(from, to time.Duration) timeline {
+	for len(t) > 1 && t[1].at <= from {
+		t = t[1:]
+	}
+	for len(t) > 1 && t[len(t)-1].at >= to {
+		t = t[:len(t)-1]
+	}
+	return t
+}
+
+func subsets(list []string) (all [][]string) {
+	for mask := uint(1); mask < 1<<len(list); mask++ {
+		var subset []string
+		for rest := mask; rest != 0; rest &= rest - 1 {
+			subset = append(subset, list[bits.TrailingZeros(rest)])
+		}
+		all = append(all, subset)
+	}
+	return all
 }

@@ -23,7 +23,10 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
-var ttls = []time.Duration{5 * time.Second, 10 * time.Second, 30 * time.Second}
+var ttls = []time.Duration{5 * time.Second, 10 * time.Second, client.DefaultTTL}
+
+// holderTTLs has an entry for each client that keeps a lock for as long as it can.
+var holderTTLs = []time.Duration{ttls[0], ttls[1], client.DefaultTTL, client.DefaultTTL, client.DefaultTTL}
 
 // workload is the part of the world that runs the clients.
 type workload struct {
@@ -36,6 +39,7 @@ type workload struct {
 	recorder    recorder
 	socketUsers socketUsers
 	sending     chan struct{} // signaled just before a script sends a request
+	renewing    chan struct{} // signaled just before a client with the default TTL renews
 }
 
 // user is a client on a host of its own.
@@ -43,6 +47,7 @@ type user struct {
 	*client.Client
 	host  string
 	id    int
+	ttl   time.Duration // of all locks that it acquires in hold
 	clock clockwork.Clock
 	rate  float64 // of the clock
 	*traffic
@@ -106,12 +111,12 @@ func (w *world) connectTo(host string, endpoints ...string) user {
 		w.t.Fatal(err)
 	}
 	w.clients = append(w.clients, c)
-	return user{c, host, len(w.clients), clock, rate, counts, sockets}
+	return user{Client: c, host: host, id: len(w.clients), clock: clock, rate: rate, traffic: counts, sockets: sockets}
 }
 
 func (w *world) startWorkload() {
-	w.sending = make(chan struct{})
-	unaryHost := pick(w.rand, "holder1", "rival", "script", "divider1")
+	w.sending, w.renewing = make(chan struct{}), make(chan struct{})
+	unaryHost := pick(w.rand, "holder1", "holder3", "rival", "script", "divider1")
 	w.isUnary = func(host string) bool { return host == unaryHost }
 	voters := w.current().voters
 	newUser := func(host string) user {
@@ -127,17 +132,17 @@ func (w *world) startWorkload() {
 	}
 	w.operator = w.connect("operator", w.members[0]).Client
 	rival, script := newUser("rival"), newUser("script")
-	for i := range pick(w.rand, 1, 1, 2) {
+	rival.ttl, script.ttl = pick(w.rand, ttls...), 10*time.Second
+	for i, ttl := range holderTTLs {
 		holder := newUser(fmt.Sprint("holder", i+1))
-		for _, ttl := range ttls {
-			name := fmt.Sprint(holder.host, "/", ttl)
-			spawn(func(r *rand.Rand) { w.hold(r, holder, name, ttl, hangs) })
-			spawn(func(r *rand.Rand) { sleep(w.ctx, ttl/3); w.hold(r, rival, name, pick(r, ttls...), time.Second) })
-		}
+		holder.ttl = ttl
+		// The holders begin at different times, so that each fault soon meets a renewal.
+		spawn(func(r *rand.Rand) { sleep(w.ctx, between(r, 0, ttl/3)); w.hold(r, holder, holder.host, hangs) })
+		spawn(func(r *rand.Rand) { sleep(w.ctx, ttl/2); w.hold(r, rival, holder.host, time.Second) })
 	}
 	if pause := pick(w.rand, 0, 0, 500*time.Millisecond, 3*time.Second); pause > 0 { // without it, the disks are idle
-		spawn(func(r *rand.Rand) { w.hold(r, rival, "busy", 10*time.Second, pause) })
-		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", 10*time.Second, pause) })
+		spawn(func(r *rand.Rand) { w.hold(r, rival, "busy", pause) })
+		spawn(func(r *rand.Rand) { w.hold(r, script, "busy", pause) })
 		for _, host := range []string{"socket1", "socket2"} {
 			w.clientHosts = append(w.clientHosts, host)
 			spawn(func(r *rand.Rand) { w.useSocket(r, host) })
@@ -160,30 +165,25 @@ func (w *world) startWorkload() {
 	}
 }
 
-var errRunDeadline = errors.New("distlock run would have stopped its command")
-
 // hold acquires a lock again and again, and holds it for a random time of up to longest.
-func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Duration) {
+func (w *world) hold(r *rand.Rand, u user, name string, longest time.Duration) {
+	ttl := u.ttl
 	for sleep(w.ctx, between(r, 0, time.Second)) {
 		var held atomic.Pointer[client.Lock]
 		var renewed atomic.Int64 // when the last acknowledged renewal was sent; 0 before the first
-		lossNow := func(isRun bool) loss {
-			return loss{client: u.host, ttl: realTime(ttl, u.rate), renewed: time.Duration(renewed.Load()), isRun: isRun}
-		}
-		checkRun := func() {
-			if l := lossNow(true); l.renewed > 0 && l.deadline() < w.now() {
-				w.checkLoss(l, name, errRunDeadline)
-			}
-		}
 		onRenew := func(deadline time.Time) {
 			lock := held.Load()
 			if lock == nil {
 				return
 			}
-			checkRun()
 			until := w.now() + realTime(u.clock.Until(deadline), u.rate)
 			sent := until - realTime(ttl-ttl/6, u.rate)
-			renewed.Store(int64(sent))
+			if previous := renewed.Swap(int64(sent)); previous != 0 {
+				w.checkRenewal(u, name, time.Duration(previous), nil)
+			}
+			if ttl == client.DefaultTTL && longest == hangs {
+				time.AfterFunc(sent+realTime(ttl*3/10, u.rate)-w.now(), func() { signal(w.renewing) }) // it renews a little early
+			}
 			w.recordRenewal(lock.LeaseID(), sent, ttl)
 			if lock.Err() == nil {
 				until = max(until, sent+realTime(ttl, 1+w.history.Rate)) // the server has promised that much
@@ -207,12 +207,11 @@ func (w *world) hold(r *rand.Rand, u user, name string, ttl, longest time.Durati
 		}
 		select {
 		case <-lock.Done():
-			w.checkLoss(lossNow(false), name, lock.Err())
-			checkRun()
 		case <-time.After(between(r, 0, longest)):
 		case <-w.ctx.Done():
 		}
 		held.Store(nil)
+		w.checkRenewal(u, name, cmp.Or(time.Duration(renewed.Load()), asked), lock.Err())
 		record(invariants.Doubts)
 		if lock.Release(w.ctx) == nil {
 			record(invariants.Released)
