@@ -210,6 +210,8 @@ func openWAL(cfg Config, meta *metaStore, newest func(string, int64) error) (w *
 		return w, nil
 	case errors.As(err, &corrupt):
 		return nil, corrupt
+	case meta.failures.err() != nil:
+		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
 	case isWriteError(err):
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, datadir.CannotWrite(cfg.Dir, err))
 	}
