@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// faultyDisk makes chosen system calls on a directory fail with ENOSPC. It intercepts them with a seccomp
+// faultyDisk makes chosen system calls on a directory fail with errNoSpace. It intercepts them with a seccomp
 // filter, so it also covers the calls of raft, raft-wal and bbolt. It needs Linux 5.19, but no privileges.
 type faultyDisk struct {
 	mu     sync.Mutex
@@ -27,6 +27,9 @@ type faultyDisk struct {
 	counts map[fileCall]int
 	struck bool
 }
+
+// errNoSpace is the less common error of a full disk, because the server must not depend on which one it gets.
+const errNoSpace = unix.EDQUOT
 
 // fileCall is the nth call of a kind on a file, whose name has no numbers.
 type fileCall struct {
@@ -149,7 +152,7 @@ func (d *faultyDisk) serve(listener uintptr) {
 			flags uint32
 		}{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 		if d.fails(&call) {
-			response.errno, response.flags = -int32(unix.ENOSPC), 0
+			response.errno, response.flags = -int32(errNoSpace), 0
 		}
 		for errno := unix.EINTR; errno == unix.EINTR; {
 			_, _, errno = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&response)))

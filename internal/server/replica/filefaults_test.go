@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/synctest"
 
@@ -77,7 +76,7 @@ func (s *faultScene) arm() {
 	s.disk.arm(s.victim.cfg.Dir, s.fault)
 }
 
-func namesCause(text any) bool { return strings.Contains(fmt.Sprint(text), syscall.ENOSPC.Error()) }
+func namesCause(text any) bool { return strings.Contains(fmt.Sprint(text), errNoSpace.Error()) }
 
 func (s *faultScene) victimHasStoppedOrCaughtUp() bool {
 	for _, n := range s.nodes {

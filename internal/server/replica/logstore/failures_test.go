@@ -173,7 +173,7 @@ func TestFailedTruncationStopsTheStore(t *testing.T) {
 			t.Errorf("DeleteRange returned %v and the store reported %v, want ENOSPC for both", err, d.stopped)
 		}
 		d.saveErr = nil
-		if store.DeleteRange(8, 10) == nil || storeEntries(store, 11, 12) == nil || len(Segments(d.Dir)) != 1 {
+		if store.DeleteRange(8, 10) == nil || storeEntries(store, 11, 12) == nil || d.End.Index != 10 {
 			t.Error("the log was changed after the failure")
 		}
 		must(t, store.Close())
