@@ -20,6 +20,8 @@ import (
 // faultyDisk makes chosen system calls on a directory fail with errNoSpace. It intercepts them with a seccomp
 // filter, so it also covers the calls of raft, raft-wal and bbolt. It needs Linux 5.19, but no privileges.
 type faultyDisk struct {
+	memory int // the descriptor of /proc/self/mem
+
 	mu     sync.Mutex
 	dir    string // empty while the disk works
 	fault  fault
@@ -78,11 +80,15 @@ func withFaultyDisk(t *testing.T, test func(*faultyDisk)) {
 		}
 		return
 	}
+	memory, err := unix.Open("/proc/self/mem", unix.O_RDONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
 	listener, err := interceptFileCalls()
 	if err != nil {
 		t.Fatalf("cannot intercept system calls; use Linux 5.19 or later, with seccomp user notification: %v", err)
 	}
-	disk := new(faultyDisk)
+	disk := &faultyDisk{memory: memory}
 	go disk.serve(listener)
 	test(disk)
 	if !t.Failed() {
@@ -168,7 +174,7 @@ func (d *faultyDisk) fails(s *suspendedCall) bool {
 	if d.dir == "" {
 		return false
 	}
-	file, isInside := strings.CutPrefix(s.path(), d.dir)
+	file, isInside := strings.CutPrefix(d.path(s), d.dir)
 	if !isInside {
 		return false
 	}
@@ -184,15 +190,15 @@ func (d *faultyDisk) fails(s *suspendedCall) bool {
 	}
 	d.struck = true
 	if d.fault.partial {
-		s.performHalf()
+		d.performHalf(s)
 	}
 	return true
 }
 
-func (s *suspendedCall) path() string {
+func (d *faultyDisk) path(s *suspendedCall) string {
 	name := ""
 	if callKinds[s.number].hasPath {
-		name = "/" + unix.BytePtrToString(s.buffer())
+		name = "/" + unix.ByteSliceToString(d.buffer(s, unix.PathMax))
 	}
 	if int32(s.args[0]) == unix.AT_FDCWD {
 		return name[1:]
@@ -202,15 +208,19 @@ func (s *suspendedCall) path() string {
 	return string(target[:max(n, 0)]) + name
 }
 
-// buffer returns the call's second argument, which points into this process.
-func (s *suspendedCall) buffer() *byte { return *(**byte)(unsafe.Pointer(&s.args[1])) }
+// buffer copies what the call's second argument points to. The race detector would report a direct read.
+func (d *faultyDisk) buffer(s *suspendedCall, size uintptr) []byte {
+	b := make([]byte, size)
+	unix.Preadv(d.memory, [][]byte{b}, int64(s.args[1]))
+	return b
+}
 
-func (s *suspendedCall) performHalf() {
+func (d *faultyDisk) performHalf(s *suspendedCall) {
 	switch fd := int(s.args[0]); s.number {
 	case unix.SYS_WRITE:
-		unix.Writev(fd, [][]byte{unsafe.Slice(s.buffer(), s.args[2]/2)})
+		unix.Writev(fd, [][]byte{d.buffer(s, s.args[2]/2)})
 	case unix.SYS_PWRITE64:
-		unix.Pwritev(fd, [][]byte{unsafe.Slice(s.buffer(), s.args[2]/2)}, int64(s.args[3]))
+		unix.Pwritev(fd, [][]byte{d.buffer(s, s.args[2]/2)}, int64(s.args[3]))
 	case unix.SYS_FALLOCATE:
 		unix.Pwritev(fd, [][]byte{{0}}, int64(s.args[3]/2))
 	}

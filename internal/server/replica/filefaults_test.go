@@ -126,7 +126,8 @@ func (s *faultScene) checkRunningVictim(thenSnapshot bool) {
 	})
 	synctest.Wait()
 	s.disk.repair()
-	if left, _ := filepath.Glob(filepath.Join(s.victim.cfg.Dir, datadir.SnapshotsDir, "*"+datadir.Unfinished)); len(left) > 0 && s.fault.at.needsSpace() {
+	left, _ := filepath.Glob(filepath.Join(s.victim.cfg.Dir, datadir.SnapshotsDir, "[0-9]*"+datadir.Unfinished)) // not a download in progress
+	if len(left) > 0 && s.fault.at.needsSpace() {
 		s.t.Errorf("unfinished snapshots still use space: %v", left)
 	}
 	s.checkKilledVictim()
