@@ -1,4 +1,6 @@
-//go:build full && linux && (amd64 || arm64)
+//go:build full && !race && linux && (amd64 || arm64)
+
+// The race detector would add many minutes to these tests.
 
 package replica
 

@@ -6,7 +6,8 @@
 // Open compares the files with the End that was last recorded, and rejects a log that lacks
 // entries. StoreLogs returns once its entries are on the disk, except on a leader with other voters
 // (see backgroundWrite). A new term is written with the next vote or entry (see votes). The first failed
-// write stops the server, unless it belongs to a snapshot or a compaction (see failures). The package does not defend against a disk that acknowledges a sync and loses the data.
+// write stops the server, unless it belongs to a snapshot or a compaction (see failures).
+// The package does not defend against a disk that acknowledges a sync and loses the data.
 package logstore
 
 import (
