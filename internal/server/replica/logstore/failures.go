@@ -13,14 +13,14 @@ import (
 type failures struct {
 	fail   func(error)
 	logger *zap.Logger
-	fatal  atomic.Pointer[error] // the first error passed to stop
+	fatal  atomic.Pointer[error] // the first error passed to reportFailure
 
 	mu       sync.Mutex
 	warnedAt time.Time
 }
 
-// stop stops the server, and returns the error that it reports. It returns nil for nil.
-func (f *failures) stop(what string, err error) error {
+// reportFailure stops the server, and returns the error that it reports. It returns nil for nil.
+func (f *failures) reportFailure(what string, err error) error {
 	if err == nil {
 		return nil
 	}

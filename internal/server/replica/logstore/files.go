@@ -22,7 +22,7 @@ type filer struct {
 // Create implements types.SegmentFiler.
 func (f filer) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
 	writer, err := f.Filer.Create(info)
-	return writer, f.failures.stop("add a log file", err)
+	return writer, f.failures.reportFailure("add a log file", err)
 }
 
 // Delete implements types.SegmentFiler. The next start deletes a file that remains.

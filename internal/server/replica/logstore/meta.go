@@ -49,7 +49,7 @@ func (m *metaStore) CommitState(state types.PersistentState) error {
 		return err
 	}
 	m.nextID = state.NextSegmentID
-	return m.failures.stop("add a log file", err)
+	return m.failures.reportFailure("add a log file", err)
 }
 
 // GetStable implements types.MetaStore.

@@ -77,12 +77,12 @@ type Config struct {
 type Store struct {
 	raft.LogStore
 	writeTimer
+	failures
 	votes      votes
 	raftExited chan struct{}
 	wal        *wal.WAL
 	meta       metaStore
 	Snapshots  raft.SnapshotStore
-	failures   failures
 	synced     func(time.Duration)
 	Members    Configurations
 	written    atomic.Int64 // approximate bytes since the last snapshot
@@ -337,7 +337,8 @@ func (d *Store) write(logs []*raft.Log) error {
 		d.synced(took)
 	}
 	if err != nil {
-		return d.failures.stop("write the log", err)
+		d.reportFailure("write the log", err)
+		return err
 	}
 	d.ends.written.Store(logs[len(logs)-1].Index)
 	d.Members.record(logs)
@@ -398,7 +399,7 @@ func (d *Store) DeleteRange(first, last uint64) error {
 		err = d.LogStore.DeleteRange(first, last)
 	}
 	if err != nil {
-		return d.failures.stop("truncate the log", err)
+		return d.reportFailure("truncate the log", err)
 	}
 	if snapshot := d.snapshot.Load(); first <= snapshot.Index {
 		first = snapshot.ConfigurationIndex + 1 // a later one in the log was never committed

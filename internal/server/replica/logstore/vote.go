@@ -131,7 +131,7 @@ func (d *Store) Set(key, candidate []byte) error {
 		return nil
 	}
 	if err := d.writeVote(); err != nil {
-		d.failures.stop("write the vote", err)
+		d.reportFailure("write the vote", err)
 		close(d.raftExited)
 		runtime.Goexit()
 	}
@@ -156,7 +156,7 @@ func (d *Store) WaitVote(term uint64, cancel <-chan struct{}) error {
 
 // saveVote is writeVote, and reports a failure. It must be called before the log or a snapshot
 // changes: after a crash, a node with an older term would let a former leader undo that change.
-func (d *Store) saveVote() error { return d.failures.stop("write the term", d.writeVote()) }
+func (d *Store) saveVote() error { return d.reportFailure("write the term", d.writeVote()) }
 
 // writeVote returns once the current term and vote are on disk.
 func (d *Store) writeVote() error {
