@@ -50,7 +50,10 @@ func (w *world) chooseFaults() {
 		}
 	}
 	w.meanGap = pick(w.rand, time.Second, 2*time.Second, 4*time.Second)
-	w.admits = pick(w.rand, func(fault) bool { return true }, w.leavesMajority, w.leavesSameMajority)
+	w.admits = pick(w.rand, func(fault) bool { return true }, w.leavesMajority)
+	if w.rand.IntN(3) == 0 { // tests the promise with slow failovers
+		w.admits, w.kinds = w.leavesSameMajority, append(w.kinds, unevenDisks, pick(w.rand, powerCut, paused, partition))
+	}
 	w.aimsAtRequests = w.rand.IntN(4) > 0
 	if w.logSize == tinyLog { // members must fall behind
 		w.kinds = append(w.kinds, pick(w.rand, partition, paused, killed))

@@ -17,10 +17,13 @@ type membership struct {
 }
 
 // changeMembers adds a member or removes the target, and may interrupt that. The cluster stays within one
-// voter of its first size, so two changes replace a member, in either order.
+// voter of three or five, so two changes replace a member, in either order.
 func (w *world) changeMembers(target string) {
 	now := w.current()
-	surplus := len(now.voters) - len(w.initialPeers)
+	surplus := len(now.voters) - 3
+	if len(w.initialPeers) == 5 {
+		surplus = len(now.voters) - 5
+	}
 	switch {
 	case now.changing != "":
 		return
@@ -104,7 +107,10 @@ func (w *world) interruptChange() {
 		return
 	}
 	w.count("interrupted membership changes")
-	reached := pick(w.rand, []string{now.changing}, shuffled(w.rand, now.members())[:w.rand.IntN(len(now.members()))])
+	reached := []string{now.changing}
+	if w.rand.IntN(3) == 0 {
+		reached = shuffled(w.rand, now.members())[:w.rand.IntN(len(now.members()))]
+	}
 	f := fault{kind: partition, until: w.now() + between(w.rand, tick, 10*time.Second)}
 	for _, name := range now.members() {
 		if name != now.leader && !slices.Contains(reached, name) {
@@ -114,7 +120,7 @@ func (w *world) interruptChange() {
 	w.begin(f)
 	w.advance(between(w.rand, 0, 500*time.Millisecond))
 	w.inject(pick(w.rand, powerCut, powerCut, killed, paused, hungDisk, partition), now.leader)
-	if w.rand.IntN(2) == 0 { // the leader's return would hide a cluster that is stuck without it
+	if w.rand.IntN(4) > 0 { // the leader's return would hide a cluster that is stuck without it
 		w.checkRecovery(w.healMajority())
 	}
 }

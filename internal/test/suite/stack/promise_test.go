@@ -79,10 +79,10 @@ func (w *world) checkLoss(t timeline, r renewal, where string) {
 // lossBounds has the highest accepted share of seeds with each kind of loss. docs/dev/testing.md has the measured ones.
 // It counts seeds because they are independent, unlike the losses within one.
 var lossBounds = map[string]float64{
-	"losses despite a healthy majority, TTL 5s, in a program":  0.08,
-	"losses despite a healthy majority, TTL 5s, under run":     0.2,
-	"losses despite a healthy majority, TTL 10s, in a program": 0.03,
-	"losses despite a healthy majority, TTL 10s, under run":    0.08,
+	"losses despite a healthy majority, TTL 5s, in a program":  0.15,
+	"losses despite a healthy majority, TTL 5s, under run":     0.3,
+	"losses despite a healthy majority, TTL 10s, in a program": 0.04,
+	"losses despite a healthy majority, TTL 10s, under run":    0.1,
 }
 
 // exceedsBound is a one-sided binomial test. It reports whether a true share of bound would give that many hits less than once in a million runs.

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -109,7 +110,11 @@ func (w *world) run() {
 	if w.drifts = w.rand.IntN(2) == 0; w.drifts {
 		w.history.Rate = drift.Fast - 1 + 1e-4 // with room for rounding
 	}
-	w.startCluster(pick(w.rand, 3, 3, 5))
+	sizes := []int{3, 3, 5}
+	if slices.Contains(w.kinds, newMembers) {
+		sizes = []int{3, 4, 4, 5} // four voters begin with a removal
+	}
+	w.startCluster(pick(w.rand, sizes...))
 	w.startWorkload()
 	w.advance(between(w.rand, time.Second, 4*time.Second))
 	// After a failure, the remaining steps are skipped, so that the report shows the state that failed.
