@@ -33,14 +33,40 @@ func (m *membership) transferTarget(id string) (to raft.Server, err error) {
 		ranked = m.successors(m.live(others, 1), minIndex)
 	}
 	for _, s := range ranked {
-		if !m.transport.isUnreachable(s.ID) {
+		if !m.transport.isUnreachable(s.ID) && m.reachesMajority(s) {
 			return s, nil
 		}
 	}
 	if id != "" {
-		return to, memberError(id, "it cannot become the leader: it is not responding or has not caught up")
+		return to, memberError(id, "it cannot become the leader: it is not responding, has not caught up, or cannot reach a majority")
 	}
-	return to, memberError("", "no other voter is responding and has caught up")
+	return to, memberError("", "no other voter is responding, has caught up and reaches a majority")
+}
+
+// reachesMajority reports whether a successor reaches enough voters to win its election. Otherwise a transfer would
+// only end this node's term, and so would every retry.
+func (m *membership) reachesMajority(successor raft.Server) bool {
+	votes := 2 // its own and this node's
+	if votes >= m.quorum() {
+		return true
+	}
+	others := without(without(voters(m.configuration().Servers), m.self), successor.ID)
+	reached := make(chan bool, len(others))
+	for _, s := range others {
+		started := m.peers.Go(func() {
+			_, err := m.peers.AboutVia(peer.EndpointOf(successor), peer.EndpointOf(s), time.Second, false)
+			reached <- err == nil
+		})
+		if !started {
+			return false
+		}
+	}
+	for pending := len(others); pending > 0 && votes < m.quorum(); pending-- {
+		if <-reached {
+			votes++
+		}
+	}
+	return votes >= m.quorum()
 }
 
 // syncsPerTransfer is how many syncs each step of a transfer may take.

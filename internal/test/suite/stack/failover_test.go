@@ -318,3 +318,17 @@ func TestBreakIsPushedAfterTransfer(t *testing.T) {
 		}
 	})
 }
+
+// TestTransferNeedsSuccessorWithMajority names a successor that reaches only the leader, and so would lose its election.
+func TestTransferNeedsSuccessorWithMajority(t *testing.T) {
+	playScript(t, 5, func(w *world, leader string, followers []string) {
+		r, term := w.member(leader).replica(), w.current().term
+		w.cut(followers[:1], followers[1:])
+		if _, err := r.TransferLeadership(followers[0]); err == nil || r.Term() != term {
+			w.failf("TransferLeadership = %v in term %d, want a refusal in term %d", err, r.Term(), term)
+		}
+		if next, err := r.TransferLeadership(""); err != nil || next == followers[0] {
+			w.failf("TransferLeadership = %q, %v; want a member that reaches a majority", next, err)
+		}
+	})
+}
