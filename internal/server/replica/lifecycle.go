@@ -34,7 +34,11 @@ func (l *lifecycle) fail(err error) {
 		return
 	}
 	l.err = err
-	if isClosed(l.started) { // otherwise Open returns the error
+	switch _, isExcluded := err.(exclusionError); {
+	case !isClosed(l.started): // Open returns the error
+	case isExcluded:
+		l.logger.Error("this member must stop", zap.Error(err))
+	default:
 		l.logger.Error("the log has failed; no further changes will be acknowledged", zap.Error(err))
 	}
 	close(l.stopping)

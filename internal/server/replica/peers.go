@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/x509"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -87,7 +88,8 @@ func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
 	}
 	known, found := peer.Find(c, peer.Name(h.NodeID))
 	sameCluster := h.ClusterID != "" && h.ClusterID == p.ClusterID()
-	if !found && !sameCluster && h.Members[p.nodeID] != p.cfg.PeerAddress {
+	isOrigin := slices.Contains(p.Descent().Origins, h.ClusterID) // its leader may be about to move a member here
+	if !found && !sameCluster && !isOrigin && h.Members[p.nodeID] != p.cfg.PeerAddress {
 		return nil
 	}
 	_, yieldsTo := p.supersession.origins()

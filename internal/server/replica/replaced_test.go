@@ -228,6 +228,30 @@ func TestHarmlessCopiesStopNobody(t *testing.T) {
 	}
 }
 
+// TestMistypedAddressOfCopyStopsNobody points a running cluster at a copy that was restored for a test.
+func TestMistypedAddressOfCopyStopsNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, configs := recoveredMembers(t)
+		backup := saveBackup(t, configs["n3"])
+		members := []*node{c.start(configs["n1"]), c.start(configs["n2"])}
+		leader := c.leader()
+		copied := c.startRestored(backup, Config{NodeID: "copy", PeerAddress: memnet.Address()})
+		c.addAbsentLearner(copied)
+		if _, err := leader.AddMember("n3", copied.cfg.PeerAddress, ""); err == nil {
+			t.Error("n3 was moved to the copy's address")
+		}
+		if _, err := leader.AddMember(string(peer.ID("n4", peer.RandomID())), copied.cfg.PeerAddress, ""); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		for _, n := range members {
+			if err := n.Err(); err != nil {
+				t.Errorf("%s stopped: %v", n.nodeID, err)
+			}
+		}
+	})
+}
+
 // TestReplacementNeedsCertificate checks that only a server with a certificate for a member's host stops the old members.
 func TestReplacementNeedsCertificate(t *testing.T) {
 	for certifiedHost, stops := range map[string]bool{"n1.test": true, "other.test": false} {

@@ -90,9 +90,13 @@ func (s *supersession) answerReplaced(h peer.Hello) *peer.Reply {
 	return &peer.Reply{ClusterID: s.clusterID(), NodeID: s.self, Address: s.cfg.PeerAddress, Known: known.ID, Descent: s.descent()}
 }
 
-// stopAsReplaced stops this node after a reply from answerReplaced, and returns the reason.
+// stopAsReplaced handles a reply from answerReplaced, and returns the error for the dial. It stops this node only
+// for a voter's recorded address. That of a new learner, or one in Config.Moved, may be a typo that leads to a test copy.
 func (s *supersession) stopAsReplaced(reply peer.Reply) error {
 	by := s.successorAt(reply.Address, reply)
+	if !slices.ContainsFunc(voters(s.configuration().Servers), func(v raft.Server) bool { return string(v.Address) == reply.Address }) {
+		return by.clusterError()
+	}
 	by.Rebuilt = true
 	err := by.supersededError(s.dir)
 	s.dir.exclude(err, by.record)
@@ -201,7 +205,8 @@ func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
 	if s.Rebuilt {
 		return permanentErrorf("data directory %s belongs to cluster %s, but %w, which has replaced it through a recovery or restore: "+
-			"this member must not grant the same locks, so it will not start again; to add it to the new cluster, %s", d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
+			"this member must not grant the same locks, so it will not start again; if that cluster is only a test copy, see \"If the old cluster comes back\" in the manual; "+
+			"otherwise, %s", d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
 	}
 	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
 		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
