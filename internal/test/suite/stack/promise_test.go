@@ -80,7 +80,7 @@ func (w *world) checkLoss(t timeline, r renewal, where string) {
 // It counts seeds because they are independent, unlike the losses within one.
 var lossBounds = map[string]float64{
 	"losses despite a healthy majority, TTL 5s, in a program":  0.15,
-	"losses despite a healthy majority, TTL 5s, under run":     0.3,
+	"losses despite a healthy majority, TTL 5s, under run":     0.25,
 	"losses despite a healthy majority, TTL 10s, in a program": 0.04,
 	"losses despite a healthy majority, TTL 10s, under run":    0.1,
 }
