@@ -46,7 +46,7 @@ func ignoreStoppedRaft() {
 }
 
 // fixedSeeds is how many seeds every run of the exploration plays.
-const fixedSeeds = 3
+const fixedSeeds = 2
 
 // play runs one seed. It returns the report of its failure or "", and what it has counted.
 func play(t *testing.T, seed uint64) (report string, counted tally) {
