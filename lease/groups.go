@@ -89,6 +89,8 @@ type GroupStatus struct {
 	LastSuccess            int64                    // likewise, for a release that reported success
 	Workers, Unowned       int                      // members of the groups that divide items, and their items without a holder
 	Failing                map[division.Failure]int // their items whose function keeps failing
+	// IsExpected means that the group's locks have expectations: at least one does, and no other is held or was the last to be released.
+	IsExpected bool
 }
 
 // GroupStatus returns the state of each group by number, or nil without groups. The times of the last releases are always
@@ -109,12 +111,16 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 
 func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 	all := make([]GroupStatus, len(s.groups.prefixes)+1)
+	expected := s.markExpected(all)
 	var list []int
 	var divided []string // the held locks that may belong to a group of workers
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]
 		for _, name := range names {
 			list = s.groups.appendGroup(list, name)
+			if expected != nil && granted && !expected.covers(name) {
+				all[s.groups.groupOf(name)].IsExpected = false
+			}
 			if granted && division.MayBeInGroup(name) {
 				divided = append(divided, name)
 			}
@@ -138,6 +144,25 @@ func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 		status.countFailing(view, name)
 	}
 	return all
+}
+
+// markExpected sets IsExpected as far as the released locks decide it, and returns the expectations, or nil.
+func (s *Store) markExpected(all []GroupStatus) *expected {
+	expected := s.expected.Load()
+	if expected == nil {
+		return nil
+	}
+	for _, subject := range expected.subjects {
+		all[s.groups.groupOf(subject.Name)].IsExpected = true
+	}
+	all[len(s.groupLocks)].IsExpected = false // the group of all other locks
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for group, seen := range s.groupLocks {
+		hasUnexpected := seen.unexpected != "" && !expected.covers(seen.unexpected)
+		all[group].IsExpected = (all[group].IsExpected || expected.covers(s.groups.prefixes[group])) && !hasUnexpected
+	}
+	return expected
 }
 
 // countFailing adds the failing items of a group that divides items.

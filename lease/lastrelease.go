@@ -53,14 +53,18 @@ func (s *Store) recordReleases(events []Event) {
 
 // groupLocks records which of a group's locks have been released since the store was created.
 type groupLocks struct {
-	hasExact bool   // the one whose name is the prefix
-	below    string // the first whose name continues with a slash, or ""
-	beside   string // the first whose name continues with anything else, or ""
+	hasExact   bool   // the one whose name is the prefix
+	below      string // the first whose name continues with a slash, or ""
+	beside     string // the first whose name continues with anything else, or ""
+	unexpected string // the last one that had no expectation, or ""
 }
 
 func (s *Store) recordName(group int, name string) {
 	if group == len(s.groupLocks) {
 		return
+	}
+	if !s.expected.Load().covers(name) {
+		s.groupLocks[group].unexpected = name
 	}
 	switch seen, rest := &s.groupLocks[group], name[len(s.groups.prefixes[group]):]; {
 	case rest == "":

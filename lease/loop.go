@@ -28,17 +28,18 @@ type loop struct {
 	counts   machine.Counts
 	reserved usage
 
-	wheel   *wheel
-	leases  map[ID]*timer // a suspended lease has the deadline never, and is not in the wheel
-	expiry  expiry
-	recalls recalls
-	limits  holdLimits
-	marks   marks
-	grace   grace
-	batches batches
-	handoff handoff
-	waiting waitingCalls
-	rounds  confirmations
+	wheel     *wheel
+	leases    map[ID]*timer // a suspended lease has the deadline never, and is not in the wheel
+	expiry    expiry
+	recalls   recalls
+	limits    holdLimits
+	marks     marks
+	grace     grace
+	annotator annotator
+	batches   batches
+	handoff   handoff
+	waiting   waitingCalls
+	rounds    confirmations
 
 	deliveries map[fence.Token]delivery // of live holds with a minimum hold time
 
@@ -64,11 +65,13 @@ func (l *loop) reset() {
 	l.marks = marks{leases: make(map[ID]bool), pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
 	l.waiting = newWaitingCalls(l.waiting.serial)
 	l.grace = grace{}
+	l.annotator = annotator{timer: timer{kind: timerAnnotate}}
 	l.deliveries = make(map[fence.Token]delivery)
 	l.rounds.pause = timer{kind: timerPause}
 	l.handoff = handoff{pause: timer{kind: timerPause}}
 	l.m.deadlines.reset()
 	l.m.refusals.reset()
+	l.m.rejections.take()
 }
 
 // maxFired limits the timers that one turn checks.
@@ -83,6 +86,7 @@ func (l *loop) run(ctx context.Context) (err error) {
 	defer func() { l.shutdown(err) }()
 	for {
 		began := l.now()
+		l.logSubjects()
 		l.m.inbox.process(func(in input) { in.handle(l) })
 		l.flushPorts()
 		if l.leading {
@@ -147,6 +151,8 @@ func (l *loop) fire(t *timer) {
 		l.forget()
 	case timerGrace:
 		l.recordGrace()
+	case timerAnnotate:
+		l.logRejections()
 	case timerPause: // propose continues with the rest
 	}
 }
@@ -170,7 +176,7 @@ func (l *loop) publishLeadership() {
 // publishLoad updates Pending and LongestWait.
 func (l *loop) publishLoad() {
 	l.m.queued.Store(int64(len(l.batches.pending)))
-	l.m.longest.Store(int64(l.waiting.oldest()))
+	l.m.longest.Store(int64(l.waiting.oldest(l.m.store.expected.Load())))
 }
 
 // shutdown fails every outstanding call after the loop exits.

@@ -66,15 +66,16 @@ type Manager struct {
 	overlap  int // Config.Overlap
 	uptime   uptime
 
-	inbox     inbox
-	ports     atomic.Uint32 // number of the newest port
-	ready     chan struct{} // closed by the loop
-	ended     chan struct{} // closed when the loop exits
-	queued    atomic.Int64  // commands pending for the next batch, as of the last turn
-	longest   atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
-	replies   sync.Pool     // reply channels for Do
-	deadlines deadlines     // published by the loop
-	refusals  refusals
+	inbox      inbox
+	ports      atomic.Uint32 // number of the newest port
+	ready      chan struct{} // closed by the loop
+	ended      chan struct{} // closed when the loop exits
+	queued     atomic.Int64  // commands pending for the next batch, as of the last turn
+	longest    atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
+	replies    sync.Pool     // reply channels for Do
+	deadlines  deadlines     // published by the loop
+	refusals   refusals
+	rejections rejections
 
 	leadership atomic.Pointer[Leadership] // published by the loop
 }
@@ -230,7 +231,7 @@ func (m *Manager) Tidy() { m.store.Tidy() }
 func (m *Manager) Pending() int { return int(m.queued.Load()) }
 
 // LongestWait returns how long the oldest parked acquisition has been waiting on this leader,
-// or 0 if there is none.
+// or 0 if there is none. Standbys do not count; see Store.Expect.
 func (m *Manager) LongestWait() time.Duration {
 	if since := time.Duration(m.longest.Load()); since != never {
 		return max(m.now()-since, 0)

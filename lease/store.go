@@ -28,6 +28,9 @@ type Store struct {
 	lastSuccesses []int64      // likewise, for releases that reported success
 	groupLocks    []groupLocks // by group, except the one for all other locks
 
+	ledger   ledger
+	expected atomic.Pointer[expected] // nil without a file of expectations
+
 	groupScan sharedScan[[]GroupStatus]
 	ownerScan sharedScan[map[capKey][]OwnerUsage]
 }
@@ -63,6 +66,7 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := s.machine.Apply(b)
+	s.ledger.apply(s.machine, &b, out.Events)
 	if len(out.Events) == 0 {
 		return out
 	}

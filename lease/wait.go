@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"time"
@@ -12,7 +13,7 @@ import (
 // positions; waitingCalls knows which call receives each grant.
 type waitingCalls struct {
 	parked   map[acquisitionID]*call
-	order    list.List        // parked calls, ordered by their request's arrival
+	order    list.List        // parked calls, ordered by their request's arrival; see oldest
 	byTimer  map[uint64]*call // calls with a timeout, by timer ID
 	timedOut []*call          // timed-out calls, whose waits propose ends
 	number   uint64           // the last timer ID
@@ -100,7 +101,8 @@ func (l *loop) park(c *call) {
 		c.fail(l, ErrSuperseded)
 		return
 	default:
-		x.entry, x.arrived = w.order.InsertAfter(c, old.extra.entry), old.extra.arrived
+		x.entry = cmp.Or(w.order.InsertAfter(c, old.extra.entry), old.extra.entry) // a standby's entry is in no list
+		x.arrived = old.extra.arrived
 		l.unpark(old)
 		old.fail(l, ErrSuperseded)
 	}
@@ -136,10 +138,15 @@ func (l *loop) unpark(c *call) {
 	}
 }
 
-// oldest returns when the oldest parked request arrived; never if there is none.
-func (w *waitingCalls) oldest() time.Duration {
-	if e := w.order.Front(); e != nil {
-		return e.Value.(*call).extra.arrived
+// oldest returns when the oldest parked request arrived; never if there is none. It removes standbys from
+// the order, so that it examines each only once.
+func (w *waitingCalls) oldest(expected *expected) time.Duration {
+	for e := w.order.Front(); e != nil; e = w.order.Front() {
+		c := e.Value.(*call)
+		if !expected.hasStandby(c) {
+			return c.extra.arrived
+		}
+		w.order.Remove(e)
 	}
 	return never
 }

@@ -53,6 +53,7 @@ const (
 	timerWait
 	timerForget
 	timerGrace
+	timerAnnotate
 	timerPause
 )
 

@@ -4,22 +4,23 @@ package featurelevel
 
 // The levels, and what each one added. A released level never changes.
 const (
-	First      = 1
-	Bounds     = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
-	Marks      = 3  // Mark and Clear; replicas keep digests, and check data directory IDs
-	Created    = 4  // Lock.Created; clock 0 releases nothing
-	Principals = 5  // a lease belongs to the principal that created it
-	Recalls    = 6  // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
-	Apart      = 7  // Caller.Apart
-	Grace      = 8  // Grace; the longest TTL is recorded
-	FairMemory = 9  // a busy principal does not evict other principals' tombstones
-	HoldLimits = 10 // Acquire.AtMost, ExpireHold; slots
-	SlotLists  = 11 // SlotListKey
-	Unused     = 12 // Abandon.Unused; a minimum hold time records its grant
-	Outcomes   = 13 // Release.Outcome; replicas save each group's last success beside a snapshot
+	First       = 1
+	Bounds      = 2  // AbandonAll, EndWait, Release.Request, random request IDs; limits on spans and searches
+	Marks       = 3  // Mark and Clear; replicas keep digests, and check data directory IDs
+	Created     = 4  // Lock.Created; clock 0 releases nothing
+	Principals  = 5  // a lease belongs to the principal that created it
+	Recalls     = 6  // Recall, EndRecall, HandOver, SetMetadata, permits; a limit on remembered names
+	Apart       = 7  // Caller.Apart
+	Grace       = 8  // Grace; the longest TTL is recorded
+	FairMemory  = 9  // a busy principal does not evict other principals' tombstones
+	HoldLimits  = 10 // Acquire.AtMost, ExpireHold; slots
+	SlotLists   = 11 // SlotListKey
+	Unused      = 12 // Abandon.Unused; a minimum hold time records its grant
+	Outcomes    = 13 // Release.Outcome; replicas save each group's last success beside a snapshot
+	Annotations = 14 // Annotation; replicas save the facts about expectations beside a snapshot
 
 	// Newest is the highest level that this build supports.
-	Newest = Outcomes
+	Newest = Annotations
 )
 
 // Features that share a level with one of those above.

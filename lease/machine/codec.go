@@ -58,6 +58,7 @@ const (
 	kindAbandonUnused
 	kindRevokeLeaseReason // a RevokeLease with a reason
 	kindOutcome           // an outcome, which precedes its Release or HandOver
+	kindAnnotation
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -338,6 +339,9 @@ func (e *encoder) command(c Command) {
 	case *Grace:
 		e.byte(kindGrace)
 		e.int(int64(c.Left))
+	case *Annotation:
+		e.byte(kindAnnotation)
+		e.string(c.Data)
 	default:
 		panic("machine: unknown command type")
 	}
@@ -494,6 +498,8 @@ func (d *decoder) commandBody(kind byte) Command {
 		return &Forget{Through: d.uint()}
 	case kindGrace:
 		return &Grace{Left: Duration(d.int())}
+	case kindAnnotation:
+		return &Annotation{Data: d.string()}
 	default:
 		if d.err == nil {
 			d.err = fmt.Errorf("command kind %d: %w", kind, ErrUnknownCommand)

@@ -39,7 +39,7 @@ var allCommands = []Command{
 	&Recall{Caller: someone, Name: "a", Token: 2, Within: 3, By: "b", Reason: "r", To: 4},
 	&EndRecall{Token: 1, Recall: 2, Term: 3},
 	&ForceRelease{Caller: someone, Name: "a", Token: 2, By: "b", Reason: "r"},
-	&EndDelay{Name: "a", Delay: 3}, &Grace{Left: 5},
+	&EndDelay{Name: "a", Delay: 3}, &Grace{Left: 5}, &Annotation{Data: "d"},
 	&Declare{Caller: someone, Name: "a"}, &Undeclare{Caller: apart, Name: "a"}, &ReleaseClock{Caller: someone, Name: "a", Clock: 1<<64 - 1}, &Forget{Through: 7},
 }
 

@@ -293,6 +293,9 @@ type Forget struct{ Through uint64 }
 // waiters. (Level 8.)
 type Grace struct{ Left Duration }
 
+// Annotation carries data to the readers of the log. It changes nothing in the machine. (Level 14.)
+type Annotation struct{ Data string }
+
 // The manager's own commands have no caller.
 
 func (*ExpireLeases) caller() *Caller { return nil }
@@ -303,6 +306,7 @@ func (*ExpireHold) caller() *Caller   { return nil }
 func (*EndDelay) caller() *Caller     { return nil }
 func (*Forget) caller() *Caller       { return nil }
 func (*Grace) caller() *Caller        { return nil }
+func (*Annotation) caller() *Caller   { return nil }
 
 // Batch is the content of one log entry.
 type Batch struct {

@@ -32,6 +32,7 @@ const (
 	levelSlotLists     Level = featurelevel.SlotLists
 	LevelUnused        Level = featurelevel.Unused
 	LevelOutcomes      Level = featurelevel.Outcomes
+	LevelAnnotations   Level = featurelevel.Annotations
 	LevelBreakReasons  Level = featurelevel.BreakReasons
 	LevelMinHolds      Level = featurelevel.MinHolds
 	LevelLastReleases  Level = featurelevel.LastReleases
@@ -73,6 +74,8 @@ func (l Level) Supports(c Command) bool {
 		return l >= levelGrace
 	case *ExpireHold:
 		return l >= LevelHoldLimits
+	case *Annotation:
+		return l >= LevelAnnotations
 	}
 	return true
 }

@@ -488,6 +488,8 @@ func (m *Machine) execute(c Command, term uint64) Result {
 		return Result{}
 	case *Grace:
 		return m.updateGrace(c)
+	case *Annotation:
+		return Result{}
 	}
 	// The set of commands is closed, and the decoder rejects unknown ones.
 	panic("machine: unknown command type")

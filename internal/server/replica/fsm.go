@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -53,13 +54,15 @@ type note struct {
 	LastReleases lease.LastReleases `json:"lastReleases,omitempty"`
 	// LastSuccesses is the same for releases that reported success. (Level 13.)
 	LastSuccesses lease.LastReleases `json:"lastSuccesses,omitempty"`
+	// Ledger, in a snapshot, has the facts by which expectations are judged. (Level 14.)
+	Ledger lease.Ledger `json:"ledger,omitzero"`
 }
 
 // noteMark is the first byte of a note entry. A batch starts with its version instead.
 const noteMark = 0xc0
 
 // maxNote limits the size of a note in a snapshot.
-const maxNote = 1 << 16
+const maxNote = 64 << 20
 
 // Apply implements raft.FSM.
 func (f *fsm) Apply(l *raft.Log) any {
@@ -154,6 +157,9 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if f.store.Level() >= machine.LevelLastReleases {
 		n.LastReleases, n.LastSuccesses = f.store.LastReleases()
 	}
+	if f.store.Level() >= machine.LevelAnnotations {
+		n.Ledger = f.store.Ledger()
+	}
 	return snapshot{n, f.store.View()}, nil
 }
 
@@ -169,7 +175,8 @@ func (f *fsm) Restore(from io.ReadCloser) error {
 		return err
 	}
 	f.store.RestoreLastReleases(n.LastReleases, n.LastSuccesses)
-	n.LastReleases, n.LastSuccesses = nil, nil // the store has the current ones
+	f.store.RestoreLedger(n.Ledger)
+	n.LastReleases, n.LastSuccesses, n.Ledger = nil, nil, lease.Ledger{} // the store has the current ones
 	f.note = n
 	f.note.Chain, f.chain = nil, chain{}
 	if n.Chain != nil {
@@ -190,9 +197,9 @@ func readSnapshot(from io.Reader) (n note, m *machine.Machine, err error) {
 	if err != nil {
 		return n, nil, err
 	}
-	text := make([]byte, size)
-	if _, err = io.ReadFull(in, text); err == nil {
-		err = json.Unmarshal(text, &n)
+	var text bytes.Buffer // grows with the input, because the size may be damaged
+	if _, err = io.CopyN(&text, in, int64(size)); err == nil {
+		err = json.Unmarshal(text.Bytes(), &n)
 	}
 	if err != nil {
 		return n, nil, err

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,13 @@ type reachWatch struct {
 	*core
 
 	mu       sync.Mutex
-	failures map[raft.ServerID]int // consecutive failed tests
+	failures map[raft.ServerID]failedTests
+}
+
+// failedTests describes a member's consecutive failed tests.
+type failedTests struct {
+	count int
+	since time.Time
 }
 
 // failuresToReport keeps a quick restart or a lost packet from being reported.
@@ -53,17 +60,17 @@ func (w *reachWatch) probe(servers []raft.Server, timeout time.Duration) map[raf
 func (w *reachWatch) record(others []raft.Server, errs map[raft.ServerID]error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	failures := make(map[raft.ServerID]int)
+	failures := make(map[raft.ServerID]failedTests)
 	for _, s := range others {
 		member := []zap.Field{zap.String("member", peer.Name(s.ID)), zap.String("peerAddress", string(s.Address))}
 		if errs[s.ID] == nil {
-			if w.failures[s.ID] >= failuresToReport {
+			if w.failures[s.ID].count >= failuresToReport {
 				w.logger.Info("can reach a member again", member...)
 			}
 			continue
 		}
-		failures[s.ID] = w.failures[s.ID] + 1
-		if failures[s.ID] != failuresToReport {
+		failures[s.ID] = failedTests{w.failures[s.ID].count + 1, cmp.Or(w.failures[s.ID].since, time.Now())}
+		if failures[s.ID].count != failuresToReport {
 			continue
 		}
 		member = append(member, zap.Error(errs[s.ID]))
@@ -82,9 +89,22 @@ func (r *Replica) Reachable() map[string]bool {
 	defer r.reach.mu.Unlock()
 	reachable := make(map[string]bool)
 	for _, s := range without(r.servers(), r.self) {
-		reachable[peer.Name(s.ID)] = r.reach.failures[s.ID] < failuresToReport
+		reachable[peer.Name(s.ID)] = r.reach.failures[s.ID].count < failuresToReport
 	}
 	return reachable
+}
+
+// Unreachable returns, by name, the members whose last test failed, and about how long their tests have failed.
+func (r *Replica) Unreachable() map[string]time.Duration {
+	r.reach.mu.Lock()
+	defer r.reach.mu.Unlock()
+	unreachable := make(map[string]time.Duration)
+	for _, s := range r.servers() {
+		if f := r.reach.failures[s.ID]; f.count > 0 {
+			unreachable[peer.Name(s.ID)] = time.Since(f.since)
+		}
+	}
+	return unreachable
 }
 
 // describeTrouble shortens the error of a probe. It returns "" for nil.
@@ -109,7 +129,7 @@ func (w *reachWatch) suspects(servers []raft.Server) (list []raft.Server) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range servers {
-		if w.failures[s.ID] > 0 {
+		if w.failures[s.ID].count > 0 {
 			list = append(list, s)
 		}
 	}

@@ -1,0 +1,176 @@
+package lease
+
+import (
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// Subject is what an expectation is about: one lock, or all locks under a prefix.
+type Subject struct {
+	Name     string `json:"name"`
+	IsPrefix bool   `json:"isPrefix,omitempty"`
+}
+
+// subjectIndex finds the subjects of a lock. It does not change after its creation.
+type subjectIndex struct {
+	locks    map[string]bool
+	prefixes *Groups // nil for none
+}
+
+func newSubjectIndex(subjects []Subject) subjectIndex {
+	locks := make(map[string]bool)
+	var prefixes []string
+	for _, s := range subjects {
+		if s.IsPrefix {
+			prefixes = append(prefixes, s.Name)
+		} else {
+			locks[s.Name] = true
+		}
+	}
+	return subjectIndex{locks, NewGroups(prefixes)}
+}
+
+// appendMatches adds a lock's subjects to a list that lacks them, so that a request for several locks counts once for each.
+func (x *subjectIndex) appendMatches(list []Subject, name string) []Subject {
+	add := func(s Subject) {
+		if !slices.Contains(list, s) {
+			list = append(list, s)
+		}
+	}
+	if x.locks[name] {
+		add(Subject{Name: name})
+	}
+	if g := x.prefixes; g != nil {
+		for group := g.groupOf(name); 0 <= group && group < len(g.prefixes); group = g.parents[group] {
+			add(Subject{g.prefixes[group], true})
+		}
+	}
+	return list
+}
+
+// expected is this member's list of subjects. The leader writes its own to the log, so that all members keep
+// the same Ledger, whatever their files say.
+type expected struct {
+	subjects  []Subject
+	index     subjectIndex
+	elections map[string]bool
+}
+
+// Expect sets the subjects whose records the store keeps while this member leads. Waiters for the
+// locks in elections are standbys, and do not count in Manager.LongestWait. Any goroutine may call it.
+func (s *Store) Expect(subjects []Subject, elections map[string]bool) {
+	s.expected.Store(&expected{subjects, newSubjectIndex(subjects), elections})
+}
+
+// covers reports whether a lock has an expectation. e may be nil.
+func (e *expected) covers(name string) bool {
+	return e != nil && len(e.index.appendMatches(make([]Subject, 0, 4), name)) > 0
+}
+
+// hasStandby reports whether a waiting call is a candidate in an election. e may be nil.
+func (e *expected) hasStandby(c *call) bool {
+	cmd, isAcquire := c.cmd.(*machine.Acquire)
+	return e != nil && isAcquire && slices.ContainsFunc(cmd.Names, func(name string) bool { return e.elections[name] })
+}
+
+// annotation is the content of a machine.Annotation: what the Ledger needs, and no event shows.
+type annotation struct {
+	Subjects   *[]Subject  `json:"subjects,omitempty"` // replaces the list
+	Rejections []rejection `json:"rejections,omitempty"`
+}
+
+// rejection counts the requests for a subject that were refused without joining a queue.
+type rejection struct {
+	Subject
+	Count  uint64 `json:"count"`
+	Denial string `json:"denial,omitempty"` // the latest reason other than contention
+}
+
+// rejections holds the counts that the leader has not logged yet. It is safe for concurrent use.
+type rejections struct {
+	mu     sync.Mutex
+	counts map[Subject]rejection
+}
+
+func (r *rejections) add(e *expected, names []string, reason string) {
+	if e == nil || reason == ReasonWaitTimeout { // an event reports the end of a wait
+		return
+	}
+	subjects := make([]Subject, 0, 4)
+	for _, name := range names {
+		subjects = e.index.appendMatches(subjects, name)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, subject := range subjects {
+		count := r.counts[subject]
+		count.Subject = subject
+		count.Count++
+		if reason != string(machine.ReasonLockHeld) {
+			count.Denial = reason
+		}
+		if r.counts == nil {
+			r.counts = make(map[Subject]rejection)
+		}
+		r.counts[subject] = count
+	}
+}
+
+// take returns the counts, and resets them.
+func (r *rejections) take() (list []rejection) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, count := range r.counts {
+		list = append(list, count)
+	}
+	r.counts = nil
+	return list
+}
+
+// annotateEvery is how often a leader with expectations logs its rejections, if there are any.
+const annotateEvery = 5 * time.Second
+
+// annotator is the part of the loop that writes annotations.
+type annotator struct {
+	timer
+	logged *expected // the last subjects that this term has logged, or found in the ledger
+}
+
+// logSubjects logs this member's subjects if they are new. It runs before a turn's requests, so that the ledger misses none.
+func (l *loop) logSubjects() {
+	want, previous := l.m.store.expected.Load(), l.annotator.logged
+	if want == previous || !l.leading {
+		return
+	}
+	if !l.annotator.armed() {
+		l.armAnnotator()
+	}
+	if l.m.store.Level() < machine.LevelAnnotations {
+		return
+	}
+	l.annotator.logged = want
+	if previous != nil || !l.m.store.recordsExactly(want.subjects) { // an earlier list of this term may still be in flight
+		l.annotate(annotation{Subjects: new(append([]Subject{}, want.subjects...))})
+	}
+}
+
+func (l *loop) logRejections() {
+	if list := l.m.rejections.take(); len(list) > 0 && l.annotator.logged != nil {
+		l.annotate(annotation{Rejections: list})
+	}
+	l.armAnnotator()
+}
+
+func (l *loop) armAnnotator() {
+	l.annotator.deadline = l.now() + annotateEvery
+	l.wheel.arm(&l.annotator.timer)
+}
+
+func (l *loop) annotate(a annotation) {
+	text, _ := json.Marshal(a) // cannot fail
+	l.enqueue(&call{cmd: &machine.Annotation{Data: string(text)}})
+}
