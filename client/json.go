@@ -297,3 +297,9 @@ func (g HistoryGap) MarshalJSON() ([]byte, error) {
 func (s HistoryStatus) MarshalJSON() ([]byte, error) {
 	return object(timeField("since", s.Since), field{"bytes", s.Bytes}, field{"gaps", s.Gaps}, field{"recording", s.Recording})
 }
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (v Verdict) MarshalJSON() ([]byte, error) {
+	return object(field{"kind", v.Kind}, field{"name", v.Name}, field{"rules", v.Rules}, field{"declared", v.Declared},
+		field{"met", v.Met}, field{"cause", v.Cause}, field{"reason", v.Reason}, timeField("lastSuccessAt", v.LastSuccessAt))
+}

@@ -142,7 +142,7 @@ func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 	switch r := req.(type) {
 	case *original.EmptyRequest: // lists all locks without paging
 		return c.Reserve(ctx, limits.Reads, 8*maxPageBytes)
-	case *pb.ListRequest, *pb.ListLeasesRequest, *pb.HistoryRequest, *pb.ExplainRequest:
+	case *pb.ListRequest, *pb.ListLeasesRequest, *pb.HistoryRequest, *pb.ExplainRequest, *pb.ExpectationsRequest:
 		return c.Reserve(ctx, limits.Reads, maxPageBytes)
 	case *pb.GetRequest, *pb.GetLeaseRequest:
 		return c.Reserve(ctx, limits.Reads, messageBytes)

@@ -45,6 +45,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/lease"
 	original "github.com/distlock/distlock/proto/distlock"
@@ -108,6 +109,8 @@ type Config struct {
 	Node     func() Node
 	// Health returns this node's health report, with the digest at the given log index; may be nil.
 	Health func(digestIndex uint64) *pb.HealthResponse
+	// Verdicts judges the expectations. The method Expectations requires it.
+	Verdicts func() []expect.Verdict
 	// Alone means that no other node can become leader. The server then assigns no request IDs,
 	// which would make requests keep their queue positions if this node is killed.
 	Alone bool

@@ -76,6 +76,8 @@ type Config struct {
 	// caller may do everything. AuditLog is the audit log file, or "-" for standard output. By
 	// default, audit events go to the server's log.
 	Policy, Tokens, AuditLog string
+	// Expectations is the file that says what healthy means for locks.
+	Expectations string
 	// Issuers is the file that lists the issuers whose JWTs the server accepts.
 	Issuers string
 	// Mistakes describes the settings that are probably mistyped. The server only reports them in its health.

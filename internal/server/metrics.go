@@ -35,6 +35,9 @@ func (s *Server) status() metrics.Status {
 	if caps := s.caps.Load(); caps != nil {
 		out.Caps = *caps
 	}
+	if st.Leader {
+		out.Verdicts = s.verdictMetrics()
+	}
 	if s.history != nil {
 		out.History = new(metrics.History(s.history.Status()))
 	}

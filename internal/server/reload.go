@@ -74,8 +74,8 @@ func (r *reloadable) versions() (list []fileVersion) {
 // changed reports whether any file has changed since the last attempt to load it.
 func (r *reloadable) changed() bool { return !slices.Equal(r.seen, r.versions()) }
 
-// Reload rereads the certificates, the policy, the tokens and the issuers, and reopens the audit log. An invalid
-// file is logged and has no other effect. Any goroutine may call Reload while Run is running.
+// Reload rereads the certificates, the policy, the tokens, the issuers and the expectations, and reopens the audit
+// log. An invalid file is logged and has no other effect. Any goroutine may call Reload while Run is running.
 func (s *Server) Reload() {
 	if len(s.reloadables) == 0 {
 		s.cfg.Logger.Info("nothing to reload")

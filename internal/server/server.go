@@ -27,6 +27,7 @@ import (
 
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/internal/server/replica"
@@ -63,6 +64,8 @@ type Server struct {
 	data        atomic.Pointer[metrics.Data]  // the latest result of pollDataDir
 	caps        atomic.Pointer[[]metrics.Cap] // the latest result of pollCaps
 	draining    atomic.Bool
+
+	expectations atomic.Pointer[[]expect.Expectation] // nil without a file
 }
 
 // New opens the ports and the log. It joins all errors that Check would return. Each error is a
@@ -134,6 +137,13 @@ func prepare(cfg Config) (*Server, []error) {
 	accessFiles, accessErrs := s.access.open(&s.cfg, s.countRejectedJWT)
 	errs = slices.Concat(errs, tlsErrs, accessErrs)
 	s.reloadables = append(tlsFiles, accessFiles...)
+	if cfg.Expectations != "" {
+		file := s.expectationsFile()
+		if err := file.load(); err != nil {
+			errs = append(errs, err)
+		}
+		s.reloadables = append(s.reloadables, file)
+	}
 	for _, r := range s.reloadables {
 		r.requests = make(chan reloadRequest)
 	}
@@ -193,9 +203,12 @@ func (s *Server) open() (err error) {
 	if err := s.openLog(); err != nil {
 		return err
 	}
+	if s.cfg.Expectations != "" {
+		s.store.Expect(expect.Subjects(s.expected()))
+	}
 	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger, SkipFreezes: s.isMember()}
 	config := transport.Config{
-		Node: s.node, Health: s.healthReport, Logger: s.cfg.Logger,
+		Node: s.node, Health: s.healthReport, Verdicts: s.verdicts, Logger: s.cfg.Logger,
 		MaxConnections: s.maxConnections(), MaxCalls: s.cfg.MaxCalls, Workers: s.cfg.MaxWorkers, MaxMessageBytes: s.cfg.MaxMessageBytes,
 		Access:   transport.Access{Authenticator: s.access.authenticator(&s.cfg), Policy: s.access.policy.Load, Audit: s.access.audit},
 		Security: transport.Security{TLS: s.tls.clients.source(), Plaintext: s.cfg.TLSMode == tlsModeOptional},

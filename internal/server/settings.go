@@ -38,6 +38,7 @@ func (s *Server) sharedSettings() map[string]lease.Setting {
 	return map[string]lease.Setting{
 		"tokens":           fileSetting(s.access.tokens.Digest()),
 		"issuers":          fileSetting(s.access.issuers.Digest()),
+		"expectations":     fileSetting(s.expectationsDigest()),
 		"tls-client-ca":    fileSetting(auth.DigestSet(clientCAs)),
 		"tls-trust-domain": fileSetting(auth.DigestSet(domainCAs)),
 		"peer-ca":          fileSetting(auth.DigestSet(peerCAs)),

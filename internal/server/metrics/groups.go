@@ -24,6 +24,7 @@ type Group struct {
 	LastSuccess            int64 // likewise
 	Workers, Unowned       int
 	Failing                map[division.Failure]int
+	IsExpected             bool
 }
 
 // groupBuckets span from a short critical section to a job that takes a day.
@@ -82,13 +83,14 @@ var (
 	groupLastSuccess = desc("group_last_success_timestamp_seconds", "Time of a group's last release that reported success; 0 if none is known.", "group")
 	groupWorkers     = desc("group_workers", "Workers that divide items of a group among themselves.", "group")
 	groupUnowned     = desc("group_unowned_items", "Items that those workers list and nobody holds.", "group")
+	groupExpected    = desc("group_expected", "1 if the locks of a group have expectations, which then replace its alerts.", "group")
 	groupFailing     = desc("group_failing_items", "Items whose function keeps failing, by worker and error type.", "group", "worker", "error")
 )
 
 // Describe implements prometheus.Collector.
 func (*groupMetrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess, groupWorkers, groupUnowned, groupFailing,
+		groupHolds, groupWaiters, groupOldestHold, groupOldestWait, groupLastRelease, groupLastSuccess, groupWorkers, groupUnowned, groupFailing, groupExpected,
 	} {
 		out <- d
 	}
@@ -108,6 +110,7 @@ func (g *groupMetrics) Collect(out chan<- prometheus.Metric) {
 		gauge(groupLastSuccess, time.Duration(s.LastSuccess).Seconds())
 		gauge(groupWorkers, float64(s.Workers))
 		gauge(groupUnowned, float64(s.Unowned))
+		gauge(groupExpected, boolToFloat(s.IsExpected))
 		for failure, items := range limitFailures(s.Failing) {
 			out <- prometheus.MustNewConstMetric(groupFailing, prometheus.GaugeValue, float64(items), g.labels[i], failure.Worker, failure.Error)
 		}

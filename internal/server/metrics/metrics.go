@@ -37,8 +37,9 @@ type Status struct {
 	FailedSnapshots int
 	// LostAudit counts the events that could not be written to the audit log.
 	LostAudit int64
-	Members   []Member // the leader's view; nil on other nodes
-	Peers     []Peer   // this node's view of the other members
+	Members   []Member  // the leader's view; nil on other nodes
+	Peers     []Peer    // this node's view of the other members
+	Verdicts  []Verdict // the leader's; nil on other nodes
 	Caps      []Cap
 	Limits    []Limit
 	Issuers   []Issuer
@@ -66,6 +67,12 @@ type Member struct {
 type Peer struct {
 	ID          string
 	IsReachable bool
+}
+
+// Verdict is the verdict on an expectation.
+type Verdict struct {
+	Kind, Name string
+	Cause      string // "" if it is met
 }
 
 // Cap is a cap of the policy for which a principal is being refused.
@@ -243,6 +250,10 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, p := range s.Peers {
 		gauge(desc("peer_reachable", "1 if this member can connect to another member's peer port.", "member"), boolToFloat(p.IsReachable), p.ID)
+	}
+	for _, v := range s.Verdicts {
+		const help = "1 if an expectation is unmet, with the cause; 0 if it is met. Only the leader reports this."
+		gauge(desc("expectation_unmet", help, "kind", "name", "cause"), boolToFloat(v.Cause != ""), v.Kind, v.Name, v.Cause)
 	}
 	for _, c := range s.Caps {
 		const help = "Leases or waiters of a principal that is being refused for that cap; absent otherwise. Only the leader reports this."

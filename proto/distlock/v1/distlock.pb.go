@@ -6822,6 +6822,196 @@ func (x *Certificate) GetFrom() *timestamppb.Timestamp {
 	return nil
 }
 
+type ExpectationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpectationsRequest) Reset() {
+	*x = ExpectationsRequest{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpectationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpectationsRequest) ProtoMessage() {}
+
+func (x *ExpectationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpectationsRequest.ProtoReflect.Descriptor instead.
+func (*ExpectationsRequest) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+}
+
+type ExpectationsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unmet ones come first.
+	Verdicts      []*Verdict `protobuf:"bytes,1,rep,name=verdicts,proto3" json:"verdicts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpectationsResponse) Reset() {
+	*x = ExpectationsResponse{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpectationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpectationsResponse) ProtoMessage() {}
+
+func (x *ExpectationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpectationsResponse.ProtoReflect.Descriptor instead.
+func (*ExpectationsResponse) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *ExpectationsResponse) GetVerdicts() []*Verdict {
+	if x != nil {
+		return x.Verdicts
+	}
+	return nil
+}
+
+// Verdict says whether an expectation is met, and why.
+type Verdict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "lock", "prefix" or "member".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// What is expected, in words, such as "succeeds every 26h".
+	Rules string `protobuf:"bytes,3,opt,name=rules,proto3" json:"rules,omitempty"`
+	// Whether it comes from the operator's file. The others are a member that is down and a lock
+	// that keeps expiring, and are listed only while they are unmet.
+	Declared bool `protobuf:"varint,4,opt,name=declared,proto3" json:"declared,omitempty"`
+	Met      bool `protobuf:"varint,5,opt,name=met,proto3" json:"met,omitempty"`
+	// Why it is unmet: "not-run", "denied", "failed", "lost", "no-outcome", "runs-long", "vacant",
+	// "crashing", "refused", "expiring", "down" or "upgrading". More may be added.
+	Cause string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
+	// A sentence for people, also if it is met. It may contain other clients' text.
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// When a run last reported success, if one has since the lock was first expected.
+	LastSuccessAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last_success_at,json=lastSuccessAt,proto3" json:"last_success_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Verdict) Reset() {
+	*x = Verdict{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Verdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Verdict) ProtoMessage() {}
+
+func (x *Verdict) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
+func (*Verdict) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *Verdict) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Verdict) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Verdict) GetRules() string {
+	if x != nil {
+		return x.Rules
+	}
+	return ""
+}
+
+func (x *Verdict) GetDeclared() bool {
+	if x != nil {
+		return x.Declared
+	}
+	return false
+}
+
+func (x *Verdict) GetMet() bool {
+	if x != nil {
+		return x.Met
+	}
+	return false
+}
+
+func (x *Verdict) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Verdict) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Verdict) GetLastSuccessAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastSuccessAt
+	}
+	return nil
+}
+
 type WhoAmIRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -6830,7 +7020,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6842,7 +7032,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6855,7 +7045,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 type WhoAmIResponse struct {
@@ -6874,7 +7064,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +7076,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +7089,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -6944,7 +7134,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6956,7 +7146,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6969,7 +7159,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -7007,7 +7197,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7019,7 +7209,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7032,7 +7222,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -7065,7 +7255,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7267,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7280,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -7109,7 +7299,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7311,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7324,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -7152,7 +7342,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7164,7 +7354,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7177,7 +7367,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
 }
 
 type RemoveMemberRequest struct {
@@ -7189,7 +7379,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7201,7 +7391,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7214,7 +7404,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -7232,7 +7422,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7244,7 +7434,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7257,7 +7447,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
 }
 
 type TransferLeadershipRequest struct {
@@ -7270,7 +7460,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7472,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7485,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -7314,7 +7504,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7516,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7529,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -7357,7 +7547,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7369,7 +7559,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7382,7 +7572,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{87}
 }
 
 type BackupResponse struct {
@@ -7395,7 +7585,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7407,7 +7597,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7420,7 +7610,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -7451,7 +7641,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7463,7 +7653,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7542,7 +7732,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[92]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7554,7 +7744,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[92]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8222,7 +8412,19 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vCertificate\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12.\n" +
 	"\x04ends\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04ends\x12.\n" +
-	"\x04from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\"\x0f\n" +
+	"\x04from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\"\x15\n" +
+	"\x13ExpectationsRequest\"H\n" +
+	"\x14ExpectationsResponse\x120\n" +
+	"\bverdicts\x18\x01 \x03(\v2\x14.distlock.v1.VerdictR\bverdicts\"\xe7\x01\n" +
+	"\aVerdict\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05rules\x18\x03 \x01(\tR\x05rules\x12\x1a\n" +
+	"\bdeclared\x18\x04 \x01(\bR\bdeclared\x12\x10\n" +
+	"\x03met\x18\x05 \x01(\bR\x03met\x12\x14\n" +
+	"\x05cause\x18\x06 \x01(\tR\x05cause\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12B\n" +
+	"\x0flast_success_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\rlastSuccessAt\"\x0f\n" +
 	"\rWhoAmIRequest\"\xbc\x01\n" +
 	"\x0eWhoAmIResponse\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12.\n" +
@@ -8283,7 +8485,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\rHistoryFilter\x12\x1e\n" +
 	"\x1aHISTORY_FILTER_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15HISTORY_FILTER_FAILED\x10\x01\x12\x19\n" +
-	"\x15HISTORY_FILTER_LATEST\x10\x022\xb8\t\n" +
+	"\x15HISTORY_FILTER_LATEST\x10\x022\xad\n" +
+	"\n" +
 	"\vLockService\x12b\n" +
 	"\aAcquire\x12\x1b.distlock.v1.AcquireRequest\x1a\x1c.distlock.v1.AcquireResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/acquire\x12b\n" +
 	"\aRelease\x12\x1b.distlock.v1.ReleaseRequest\x1a\x1c.distlock.v1.ReleaseResponse\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/locks/release\x12b\n" +
@@ -8297,7 +8500,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\vSetMetadata\x12\x1f.distlock.v1.SetMetadataRequest\x1a .distlock.v1.SetMetadataResponse\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/locks/set-metadata\x12^\n" +
 	"\x06Recall\x12\x1a.distlock.v1.RecallRequest\x1a\x1b.distlock.v1.RecallResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/locks/recall\x12Y\n" +
 	"\x05Watch\x12\x19.distlock.v1.WatchRequest\x1a\x1a.distlock.v1.WatchResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/locks/watch0\x01\x12_\n" +
-	"\aHistory\x12\x1b.distlock.v1.HistoryRequest\x1a\x1c.distlock.v1.HistoryResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/locks/history2\xf8\x03\n" +
+	"\aHistory\x12\x1b.distlock.v1.HistoryRequest\x1a\x1c.distlock.v1.HistoryResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/locks/history\x12s\n" +
+	"\fExpectations\x12 .distlock.v1.ExpectationsRequest\x1a!.distlock.v1.ExpectationsResponse\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/locks/expectations2\xf8\x03\n" +
 	"\fLeaseService\x12[\n" +
 	"\x05Grant\x12\x19.distlock.v1.GrantRequest\x1a\x1a.distlock.v1.GrantResponse\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/leases/grant\x12l\n" +
 	"\tKeepAlive\x12\x1d.distlock.v1.KeepAliveRequest\x1a\x1e.distlock.v1.KeepAliveResponse\" \x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/leases/keep-alive\x12_\n" +
@@ -8327,7 +8531,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -8409,156 +8613,159 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Usage)(nil),                      // 77: distlock.v1.Usage
 	(*Disk)(nil),                       // 78: distlock.v1.Disk
 	(*Certificate)(nil),                // 79: distlock.v1.Certificate
-	(*WhoAmIRequest)(nil),              // 80: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 81: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 82: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 83: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 84: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 85: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 86: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 87: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 88: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 89: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 90: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 91: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 92: distlock.v1.BackupResponse
-	nil,                                // 93: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 94: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 95: distlock.v1.Holder.MetadataEntry
-	nil,                                // 96: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 97: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 98: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 99: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 100: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 101: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 102: google.protobuf.Timestamp
+	(*ExpectationsRequest)(nil),        // 80: distlock.v1.ExpectationsRequest
+	(*ExpectationsResponse)(nil),       // 81: distlock.v1.ExpectationsResponse
+	(*Verdict)(nil),                    // 82: distlock.v1.Verdict
+	(*WhoAmIRequest)(nil),              // 83: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 84: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 85: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 86: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 87: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 88: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 89: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 90: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 91: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 92: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 93: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 94: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 95: distlock.v1.BackupResponse
+	nil,                                // 96: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 97: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 98: distlock.v1.Holder.MetadataEntry
+	nil,                                // 99: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 100: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 101: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 102: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 103: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 104: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 105: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	101, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	101, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	101, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	93,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	101, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	101, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	104, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	104, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	104, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	96,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	104, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	104, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	9,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	101, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	104, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	10,  // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	102, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	101, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	105, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	104, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
 	13,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
-	94,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	101, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	101, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	97,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	104, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	104, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	27,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	28,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	101, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	101, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	104, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	104, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	26,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
-	102, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
-	102, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	105, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	105, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
 	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	102, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	95,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	101, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	105, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	98,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	104, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	18,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	101, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	101, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	104, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	104, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	102, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	96,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	105, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	99,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	31,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	102, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	105, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	5,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	101, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	104, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	18,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	101, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	104, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	32,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	101, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	101, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	104, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	104, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	18,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	39,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	6,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	102, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	101, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	101, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	105, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	104, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	104, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
 	13,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
-	102, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	102, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	102, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	105, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	105, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	105, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	4,   // 65: distlock.v1.HistoryRequest.filter:type_name -> distlock.v1.HistoryFilter
 	43,  // 66: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	102, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	105, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
 	46,  // 68: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	42,  // 69: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
 	4,   // 70: distlock.v1.HistoryResponse.filter:type_name -> distlock.v1.HistoryFilter
-	102, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	102, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	101, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	105, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	105, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	104, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
 	2,   // 74: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
 	1,   // 75: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	102, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	102, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	102, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	101, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	105, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	105, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	105, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	104, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
 	45,  // 80: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 81: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
 	44,  // 82: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
 	13,  // 83: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
-	102, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	102, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	102, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	101, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	97,  // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	101, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	98,  // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	99,  // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	105, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	105, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	105, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	104, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	100, // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	104, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	101, // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	102, // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
 	2,   // 92: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
 	0,   // 93: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 94: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
 	0,   // 95: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 96: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	101, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	101, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	100, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	102, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	104, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	104, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	103, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	105, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
 	9,   // 101: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
 	2,   // 102: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	102, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	105, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
 	60,  // 104: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
 	61,  // 105: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
 	27,  // 106: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
 	28,  // 107: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	101, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	101, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	104, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	104, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
 	70,  // 110: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	102, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	105, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
 	69,  // 112: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
 	68,  // 113: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
 	67,  // 114: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
 	64,  // 115: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
 	65,  // 116: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
 	66,  // 117: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	102, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	102, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	102, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	102, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	101, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	101, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	102, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	105, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	105, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	105, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	105, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	104, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	104, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	105, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
 	77,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
 	78,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
 	79,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
@@ -8567,75 +8774,79 @@ var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	26,  // 130: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
 	26,  // 131: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
 	73,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
-	102, // 133: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	105, // 133: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
 	75,  // 134: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
-	101, // 135: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	101, // 136: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	102, // 137: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	102, // 138: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
-	82,  // 139: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	102, // 140: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	101, // 141: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	59,  // 142: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	51,  // 143: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	18,  // 144: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	101, // 145: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	59,  // 146: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	7,   // 147: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	11,  // 148: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	19,  // 149: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	21,  // 150: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	29,  // 151: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	23,  // 152: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	33,  // 153: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	35,  // 154: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	14,  // 155: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	16,  // 156: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	37,  // 157: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	40,  // 158: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	47,  // 159: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	49,  // 160: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	52,  // 161: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	54,  // 162: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	56,  // 163: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	62,  // 164: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	71,  // 165: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	80,  // 166: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	83,  // 167: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	85,  // 168: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	87,  // 169: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	89,  // 170: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	91,  // 171: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	8,   // 172: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	12,  // 173: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	20,  // 174: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	22,  // 175: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	30,  // 176: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	24,  // 177: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	34,  // 178: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	36,  // 179: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	15,  // 180: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	17,  // 181: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	38,  // 182: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	41,  // 183: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	48,  // 184: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	50,  // 185: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	53,  // 186: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	55,  // 187: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	57,  // 188: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	63,  // 189: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	72,  // 190: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	81,  // 191: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	84,  // 192: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	86,  // 193: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	88,  // 194: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	90,  // 195: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	92,  // 196: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	172, // [172:197] is the sub-list for method output_type
-	147, // [147:172] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	104, // 135: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	104, // 136: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	105, // 137: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	105, // 138: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	82,  // 139: distlock.v1.ExpectationsResponse.verdicts:type_name -> distlock.v1.Verdict
+	105, // 140: distlock.v1.Verdict.last_success_at:type_name -> google.protobuf.Timestamp
+	85,  // 141: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	105, // 142: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	104, // 143: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	59,  // 144: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	51,  // 145: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	18,  // 146: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	104, // 147: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	59,  // 148: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	7,   // 149: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	11,  // 150: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	19,  // 151: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	21,  // 152: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	29,  // 153: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	23,  // 154: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	33,  // 155: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	35,  // 156: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	14,  // 157: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	16,  // 158: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	37,  // 159: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	40,  // 160: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	80,  // 161: distlock.v1.LockService.Expectations:input_type -> distlock.v1.ExpectationsRequest
+	47,  // 162: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	49,  // 163: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	52,  // 164: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	54,  // 165: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	56,  // 166: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	62,  // 167: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	71,  // 168: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	83,  // 169: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	86,  // 170: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	88,  // 171: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	90,  // 172: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	92,  // 173: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	94,  // 174: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	8,   // 175: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	12,  // 176: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	20,  // 177: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	22,  // 178: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	30,  // 179: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	24,  // 180: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	34,  // 181: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	36,  // 182: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	15,  // 183: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	17,  // 184: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	38,  // 185: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	41,  // 186: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	81,  // 187: distlock.v1.LockService.Expectations:output_type -> distlock.v1.ExpectationsResponse
+	48,  // 188: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	50,  // 189: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	53,  // 190: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	55,  // 191: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	57,  // 192: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	63,  // 193: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	72,  // 194: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	84,  // 195: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	87,  // 196: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	89,  // 197: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	91,  // 198: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	93,  // 199: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	95,  // 200: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	175, // [175:201] is the sub-list for method output_type
+	149, // [149:175] is the sub-list for method input_type
+	149, // [149:149] is the sub-list for extension type_name
+	149, // [149:149] is the sub-list for extension extendee
+	0,   // [0:149] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -8649,7 +8860,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   94,
+			NumMessages:   97,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -38,6 +38,7 @@ const (
 	LockService_Recall_FullMethodName       = "/distlock.v1.LockService/Recall"
 	LockService_Watch_FullMethodName        = "/distlock.v1.LockService/Watch"
 	LockService_History_FullMethodName      = "/distlock.v1.LockService/History"
+	LockService_Expectations_FullMethodName = "/distlock.v1.LockService/Expectations"
 )
 
 // LockServiceClient is the client API for LockService service.
@@ -83,6 +84,9 @@ type LockServiceClient interface {
 	// OUT_OF_RANGE if the history does not reach the requested time, and with NO_HISTORY
 	// if the responding member has none.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// Expectations returns the leader's verdict on each of the operator's expectations, and on
+	// what is wrong by any definition. It omits locks that the caller may not read.
+	Expectations(ctx context.Context, in *ExpectationsRequest, opts ...grpc.CallOption) (*ExpectationsResponse, error)
 }
 
 type lockServiceClient struct {
@@ -222,6 +226,16 @@ func (c *lockServiceClient) History(ctx context.Context, in *HistoryRequest, opt
 	return out, nil
 }
 
+func (c *lockServiceClient) Expectations(ctx context.Context, in *ExpectationsRequest, opts ...grpc.CallOption) (*ExpectationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExpectationsResponse)
+	err := c.cc.Invoke(ctx, LockService_Expectations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LockServiceServer is the server API for LockService service.
 // All implementations must embed UnimplementedLockServiceServer
 // for forward compatibility.
@@ -265,6 +279,9 @@ type LockServiceServer interface {
 	// OUT_OF_RANGE if the history does not reach the requested time, and with NO_HISTORY
 	// if the responding member has none.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// Expectations returns the leader's verdict on each of the operator's expectations, and on
+	// what is wrong by any definition. It omits locks that the caller may not read.
+	Expectations(context.Context, *ExpectationsRequest) (*ExpectationsResponse, error)
 	mustEmbedUnimplementedLockServiceServer()
 }
 
@@ -310,6 +327,9 @@ func (UnimplementedLockServiceServer) Watch(*WatchRequest, grpc.ServerStreamingS
 }
 func (UnimplementedLockServiceServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedLockServiceServer) Expectations(context.Context, *ExpectationsRequest) (*ExpectationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Expectations not implemented")
 }
 func (UnimplementedLockServiceServer) mustEmbedUnimplementedLockServiceServer() {}
 func (UnimplementedLockServiceServer) testEmbeddedByValue()                     {}
@@ -541,6 +561,24 @@ func _LockService_History_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LockService_Expectations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExpectationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LockServiceServer).Expectations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LockService_Expectations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LockServiceServer).Expectations(ctx, req.(*ExpectationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // LockService_ServiceDesc is the grpc.ServiceDesc for LockService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -591,6 +629,10 @@ var LockService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _LockService_History_Handler,
+		},
+		{
+			MethodName: "Expectations",
+			Handler:    _LockService_Expectations_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -13,5 +13,5 @@ var flagGroups = []cmdline.FlagGroup{
 	{Title: "Peer TLS", Names: []string{"peer-cert", "peer-key", "peer-ca", "insecure-peers"}},
 	{Title: "Access Control", Names: []string{"policy", "tokens", "issuers", "audit-log"}},
 	{Title: "Limit", Names: []string{"max-connections", "max-calls", "max-workers", "run-async", "min-ttl", "max-ttl", "max-leases", "max-locks", "max-waiters"}},
-	{Title: "Monitoring", Names: []string{"metrics-address", "metrics-groups", "pprof", "log-format", "log-level"}},
+	{Title: "Monitoring", Names: []string{"expectations", "metrics-address", "metrics-groups", "pprof", "log-format", "log-level"}},
 }

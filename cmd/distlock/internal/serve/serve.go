@@ -108,6 +108,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Policy, "policy", "", "authorization policy `FILE`")
 	flags.StringVar(&f.Tokens, "tokens", "", "read bearer token hashes from `FILE`")
 	flags.StringVar(&f.Issuers, "issuers", "", "accept JWTs from the issuers in `FILE`")
+	flags.StringVar(&f.Expectations, "expectations", "", "check the health of the jobs, elections and services in `FILE`")
 	flags.StringVar(&f.AuditLog, "audit-log", "", "audit log `FILE`; - for standard output")
 	flags.StringVar(&f.TLSMode, "tls-mode", "", "require, or optional to also accept plaintext clients (default require)")
 	cmdline.DurationVar(flags, &f.ElectionTimeout, "election-timeout", "", d.ElectionTimeout, "how long the leader may be silent before an election starts")

@@ -57,6 +57,7 @@ var allowedImports = map[string][]string{
 	"transport/limits":                {},
 	"transport": {
 		"proto/reason", "transport/limits", "internal/server/auth", "internal/server/history", "internal/server/bound", "proto/wire", "lease",
+		"internal/server/expect",
 		"lease/machine", "fence", "proto/distlock", "proto/distlock/v1",
 	},
 	"internal/server/gateway": {"proto/reason", "internal/duration", "internal/escape", "proto/wire", "proto/distlock/v1"},
@@ -75,7 +76,7 @@ var allowedImports = map[string][]string{
 	"internal/server": {
 		"internal/connerr", "internal/server/auth", "internal/server/issuers", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/server/bound",
 		"internal/server/console", "internal/server/gateway", "internal/server/history", "internal/server/metrics", "internal/server/replica",
-		"internal/server/replica/peer",
+		"internal/server/expect", "internal/server/replica/peer",
 		"transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1",
 	},
 	"client": {
@@ -86,6 +87,7 @@ var allowedImports = map[string][]string{
 	"internal/server/auth":    {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile"},
 	"internal/server/issuers": {"internal/server/auth", "internal/tlsfiles", "internal/userfile", "internal/yamlfile"},
 	"internal/server/metrics": {"internal/division"},
+	"internal/server/expect":  {"internal/duration", "internal/userfile", "internal/yamlfile", "lease"},
 	"internal/pki":            {"internal/userfile"},
 	"internal/cli/bench":      {"client", "proto/wire", "proto/distlock/v1"},
 	"cmd/distlock": {

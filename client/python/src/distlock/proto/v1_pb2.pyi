@@ -275,6 +275,16 @@ class Event(_message.Message):
     within: _duration_pb2.Duration
     def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ...) -> None: ...
 
+class ExpectationsRequest(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
+
+class ExpectationsResponse(_message.Message):
+    __slots__ = ["verdicts"]
+    VERDICTS_FIELD_NUMBER: _ClassVar[int]
+    verdicts: _containers.RepeatedCompositeFieldContainer[Verdict]
+    def __init__(self, verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ...) -> None: ...
+
 class ExplainRequest(_message.Message):
     __slots__ = ["consistency", "name"]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
@@ -1279,6 +1289,26 @@ class Usage(_message.Message):
     of: str
     used: int
     def __init__(self, of: _Optional[str] = ..., used: _Optional[int] = ..., most: _Optional[int] = ...) -> None: ...
+
+class Verdict(_message.Message):
+    __slots__ = ["cause", "declared", "kind", "last_success_at", "met", "name", "reason", "rules"]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    DECLARED_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    LAST_SUCCESS_AT_FIELD_NUMBER: _ClassVar[int]
+    MET_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    RULES_FIELD_NUMBER: _ClassVar[int]
+    cause: str
+    declared: bool
+    kind: str
+    last_success_at: _timestamp_pb2.Timestamp
+    met: bool
+    name: str
+    reason: str
+    rules: str
+    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., rules: _Optional[str] = ..., declared: bool = ..., met: bool = ..., cause: _Optional[str] = ..., reason: _Optional[str] = ..., last_success_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Waiter(_message.Message):
     __slots__ = ["actor", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since"]

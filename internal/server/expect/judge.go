@@ -1,0 +1,294 @@
+package expect
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/internal/duration"
+	"github.com/distlock/distlock/lease"
+)
+
+// Facts is everything that Judge depends on besides the expectations.
+type Facts struct {
+	Now    time.Time
+	Ledger lease.Ledger
+	// IsRecording is false below the level at which the ledger has records.
+	IsRecording bool
+	// Unreachable has the members that the leader cannot reach, and for how long.
+	Unreachable map[string]time.Duration
+}
+
+// Verdict says whether one expectation is met, and why.
+type Verdict struct {
+	Kind, Name  string
+	Rules       string // in words
+	IsDeclared  bool   // it comes from the file; the others are wrong by any definition, and appear only while they are unmet
+	Cause       string // why it is unmet; "" if it is met
+	Reason      string // a sentence, which may contain a client's text
+	LastSuccess int64  // a stamp, or 0
+}
+
+// The kinds of verdicts.
+const (
+	KindLock   = "lock"
+	KindPrefix = "prefix"
+	KindMember = "member"
+)
+
+// The causes. They are part of the API.
+const (
+	CauseNotRun    = "not-run"
+	CauseDenied    = "denied"
+	CauseFailed    = "failed"
+	CauseLost      = "lost"
+	CauseNoOutcome = "no-outcome"
+	CauseRunsLong  = "runs-long"
+	CauseVacant    = "vacant"
+	CauseCrashing  = "crashing"
+	CauseRefused   = "refused"
+	CauseExpiring  = "expiring"
+	CauseDown      = "down"
+	CauseUpgrading = "upgrading"
+)
+
+const (
+	// repeatWindow is the time in which three crashes or expiries are a pattern.
+	repeatWindow = time.Hour
+	// restartTime is how long a member may be unreachable, so that a rolling restart raises nothing.
+	restartTime = 30 * time.Second
+	// badMinutes of the last five must exceed a limit on refusals, so that a burst raises nothing.
+	badMinutes = 3
+)
+
+// Judge returns a verdict for each expectation, and for what is wrong by any definition. Unmet ones come first.
+func Judge(list []Expectation, f Facts) []Verdict {
+	records := make(map[lease.Subject]lease.Record)
+	for _, r := range f.Ledger.Records {
+		records[r.Subject] = r
+	}
+	unmet, expiries := judgeMembers(f.Unreachable), maps.Clone(f.Ledger.Expiries)
+	var met []Verdict
+	for _, e := range list {
+		record, isRecorded := records[e.Subject]
+		if !isRecorded { // the leader is about to log it
+			record.Since = f.Now.UnixNano()
+		}
+		v := inquiry{e, record, f.Now}.verdict(f.IsRecording)
+		if v.Cause == "" {
+			met = append(met, v)
+		} else {
+			unmet = append(unmet, v)
+		}
+		if !e.IsPrefix {
+			delete(expiries, e.Name) // the operator has said what matters for this lock
+		}
+	}
+	return slices.Concat(unmet, judgeExpiries(expiries, f.Now), met)
+}
+
+func judgeMembers(unreachable map[string]time.Duration) (list []Verdict) {
+	for _, name := range slices.Sorted(maps.Keys(unreachable)) {
+		if took := unreachable[name]; took > restartTime {
+			list = append(list, Verdict{
+				Kind: KindMember, Name: name, Rules: "responds", Cause: CauseDown, Reason: "the leader has not reached it for " + formatAge(took),
+			})
+		}
+	}
+	return list
+}
+
+func judgeExpiries(expiries map[string]lease.Latest, now time.Time) (list []Verdict) {
+	for _, name := range slices.Sorted(maps.Keys(expiries)) {
+		if latest := expiries[name]; isRepeated(latest, now) {
+			list = append(list, Verdict{
+				Kind: KindLock, Name: name, Rules: "does not keep expiring", Cause: CauseExpiring,
+				Reason: fmt.Sprintf("its last three holds expired within an hour, the latest %s ago, because their holders crashed or stopped renewing",
+					formatAge(age(latest[0], now))),
+			})
+		}
+	}
+	return list
+}
+
+func isRepeated(latest lease.Latest, now time.Time) bool {
+	oldest := latest[len(latest)-1]
+	return oldest != 0 && now.Sub(time.Unix(0, oldest)).Abs() < repeatWindow
+}
+
+// inquiry is one expectation with its facts. Each of its rules returns a cause, or "" if the rule is met, and a reason.
+type inquiry struct {
+	Expectation
+	record lease.Record
+	now    time.Time
+}
+
+func (q inquiry) verdict(isRecording bool) Verdict {
+	v := Verdict{Kind: KindLock, Name: q.Name, Rules: q.Rules(), IsDeclared: true, LastSuccess: q.record.LastSuccess}
+	if q.IsPrefix {
+		v.Kind = KindPrefix
+	}
+	if !isRecording {
+		v.Cause, v.Reason = CauseUpgrading, "it cannot be checked until every member runs a build that supports expectations"
+		return v
+	}
+	var good, bad []string
+	for _, rule := range []func() (cause, reason string){q.checkRunTime, q.checkSuccess, q.checkVacancy, q.checkRefusals} {
+		switch cause, reason := rule(); {
+		case cause != "":
+			v.Cause, bad = cmp.Or(v.Cause, cause), append(bad, reason)
+		case reason != "":
+			good = append(good, reason)
+		}
+	}
+	v.Reason = cmp.Or(strings.Join(bad, "; "), strings.Join(good, "; "), "it is not running")
+	return v
+}
+
+func (q inquiry) ago(stamp int64) string { return formatAge(age(stamp, q.now)) }
+
+func (q inquiry) isRunning() bool { return q.record.Current.Began != 0 }
+
+func (q inquiry) describeCurrent() string {
+	return fmt.Sprintf("%s has held it for %s", cmp.Or(q.record.Current.Owner, "a client"), q.ago(q.record.Current.Began))
+}
+
+func (q inquiry) checkRunTime() (cause, reason string) {
+	switch {
+	case q.RunsAtMost == 0 || !q.isRunning():
+		return "", ""
+	case age(q.record.Current.Began, q.now) > q.RunsAtMost:
+		return CauseRunsLong, q.describeCurrent() + ", and may hang"
+	}
+	return "", q.describeCurrent()
+}
+
+func (q inquiry) checkSuccess() (cause, reason string) {
+	if q.SucceedsEvery == 0 {
+		return "", ""
+	}
+	r := q.record
+	since := cmp.Or(r.LastSuccess, r.Since)
+	reason = "it last succeeded " + q.ago(since) + " ago"
+	if r.LastSuccess == 0 {
+		reason = "it has not succeeded since it was first expected, " + q.ago(since) + " ago"
+	}
+	cause, event := q.explainNoSuccess(since)
+	if age(since, q.now) > q.SucceedsEvery {
+		return cause, reason + "; " + event
+	}
+	if cause != CauseNotRun && cause != CauseRunsLong { // there is still time, but the operator may want to know
+		reason += "; " + event
+	}
+	return "", reason
+}
+
+// explainNoSuccess describes the latest event that has kept a job from succeeding since a given time.
+func (q inquiry) explainNoSuccess(since int64) (cause, event string) {
+	r := q.record
+	hasEnded := r.Last.Ended != 0 && !r.Last.Succeeded
+	isStuck := q.isRunning() && age(r.Current.Began, q.now) > q.SucceedsEvery
+	switch {
+	case isStuck, q.isRunning() && !hasEnded:
+		return CauseRunsLong, "its current run has taken " + q.ago(r.Current.Began) + " so far"
+	case r.DeniedAt > max(since, r.Last.Ended):
+		return CauseDenied, fmt.Sprintf("a request for the lock was refused with %s %s ago", r.Denial, q.ago(r.DeniedAt))
+	case hasEnded:
+		return q.describeLast()
+	}
+	return CauseNotRun, "no run has held the lock exclusively since then, so check the job's schedule, credentials and lock name"
+}
+
+// describeLast says how the last run ended, unless it succeeded.
+func (q inquiry) describeLast() (cause, event string) {
+	last := q.record.Last
+	run := "its last run"
+	if last.Owner != "" {
+		run += ", by " + last.Owner + ","
+	}
+	switch {
+	case last.Lost != "":
+		return CauseLost, fmt.Sprintf("%s lost the lock %s ago (%s)", run, q.ago(last.Ended), last.Lost)
+	case last.Failed:
+		return CauseFailed, fmt.Sprintf("%s failed %s ago (%s)", run, q.ago(last.Ended), cmp.Or(last.Detail, "no detail"))
+	}
+	return CauseNoOutcome, fmt.Sprintf("%s ended %s ago without an outcome, so it was canceled or does not report one: "+
+		"use distlock run, or your client's Do, with, using or runJob", run, q.ago(last.Ended))
+}
+
+func (q inquiry) checkVacancy() (cause, reason string) {
+	if q.VacantAtMost == 0 {
+		return "", ""
+	}
+	r := q.record
+	since := cmp.Or(r.Last.Ended, r.Since)
+	reason = "nobody has held it exclusively for " + q.ago(since)
+	switch {
+	case q.isRunning():
+		reason = q.describeCurrent()
+	case age(since, q.now) > q.VacantAtMost:
+		cause = CauseVacant
+	}
+	if isRepeated(r.Crashes, q.now) { // this cause stays the same while the holders come and go
+		return CauseCrashing, fmt.Sprintf("its holder has crashed or failed at least three times within an hour, most recently %s ago; %s", q.ago(r.Crashes[0]), reason)
+	}
+	return cause, reason
+}
+
+func (q inquiry) checkRefusals() (cause, reason string) {
+	if q.RefusedAtMost == nil {
+		return "", ""
+	}
+	current := q.now.UnixNano() / int64(time.Minute)
+	var refused, all uint64
+	bad := 0
+	for _, m := range q.record.Minutes {
+		minutesAgo := current - m.Number
+		if minutesAgo < 0 || minutesAgo >= int64(len(q.record.Minutes)) {
+			continue
+		}
+		refused, all = refused+m.Refused, all+m.Refused+m.Granted
+		if isComplete := minutesAgo > 0; isComplete && 100*float64(m.Refused) > *q.RefusedAtMost*float64(m.Refused+m.Granted) {
+			bad++
+		}
+	}
+	if all == 0 {
+		return "", "it has had no requests in the last five minutes"
+	}
+	reason = fmt.Sprintf("%d of its %d recent requests (%.3g%%) were refused or timed out", refused, all, 100*float64(refused)/float64(all))
+	if bad > 0 {
+		reason += fmt.Sprintf(", and %d of the last five minutes were above the limit", bad)
+	}
+	if bad >= badMinutes {
+		cause = CauseRefused
+	}
+	return cause, reason
+}
+
+func age(stamp int64, now time.Time) time.Duration { return max(now.Sub(time.Unix(0, stamp)), 0) }
+
+// formatAge rounds a duration down to its two largest units.
+func formatAge(d time.Duration) string {
+	switch {
+	case d >= 2*duration.Day:
+		return formatLimit(d.Truncate(time.Hour))
+	case d >= time.Hour:
+		return formatLimit(d.Truncate(time.Minute))
+	}
+	return formatLimit(d.Truncate(time.Second))
+}
+
+// formatLimit formats a duration exactly, without zero units, and in days from two days on.
+func formatLimit(d time.Duration) string {
+	days := ""
+	if d >= 2*duration.Day {
+		days = fmt.Sprintf("%dd", d/duration.Day)
+		if d %= duration.Day; d == 0 {
+			return days
+		}
+	}
+	return days + strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
+}
