@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/mattn/go-runewidth"
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock/client"
@@ -124,16 +123,5 @@ func writeWrapped(w io.Writer, begin, text string) {
 	if screen := output.WidthOf(w); screen > 0 {
 		width = min(width, screen)
 	}
-	line, empty := begin, true
-	for _, word := range strings.Fields(text) {
-		if !empty && runewidth.StringWidth(line)+1+runewidth.StringWidth(word) > width {
-			fmt.Fprintln(w, line)
-			line, empty = strings.Repeat(" ", len(begin)), true
-		}
-		if !empty {
-			line += " "
-		}
-		line, empty = line+word, false
-	}
-	fmt.Fprintln(w, line)
+	io.WriteString(w, output.Wrap(begin, text, width))
 }

@@ -119,8 +119,8 @@ takes the same flags; see 'distlock serve --help'.`
 	serveCmd.Long = `Run the server in the foreground, and log to standard error.
 
 Each flag can also be set in the --config file, or as a variable such as
-DISTLOCK_DATA_DIR. SIGHUP reloads certificates, the policy and tokens. SIGTERM
-transfers leadership, and waits for calls to finish.`
+DISTLOCK_DATA_DIR. SIGHUP reloads certificates, the policy, tokens and
+expectations. SIGTERM transfers leadership, and waits for calls to finish.`
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if cmd == root {
@@ -130,7 +130,7 @@ transfers leadership, and waits for calls to finish.`
 		}
 		help(cmd, args)
 	})
-	addGroup(root, "Everyday", runCommand(), lockCommand(), leaseCommand(), workersCommand(), doctorCommand())
+	addGroup(root, "Everyday", runCommand(), lockCommand(), leaseCommand(), workersCommand(), expectationsCommand(), doctorCommand())
 	addGroup(root, "Client Setup", contextCommand(), whoamiCommand(), fenceCommand(), mcpCommand(), completion.Command())
 	addGroup(root, "Server", serveCmd, serve.ConfigCommand(), clusterCommand(), certCommand(), policyCommand(), tokenCommand())
 	root.AddCommand(demoCommand(), benchCommand(), kubernetesBootstrapCommand(), versionCommand())

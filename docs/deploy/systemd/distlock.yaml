@@ -101,6 +101,9 @@ data-dir: /var/lib/distlock
 # accept JWTs from the issuers in FILE
 #issuers: <FILE>
 
+# check the health of the jobs, elections and services in FILE
+#expectations: <FILE>
+
 # audit log FILE; - for standard output
 #audit-log: <FILE>
 

@@ -15,10 +15,10 @@ const (
 
 // stateColors maps the words that name a state to their color.
 var stateColors = map[string]string{
-	"held": green, "holds": green, "still holds": green, "granted": green, "exclusive": green, "shared": green, "yes": green,
+	"held": green, "holds": green, "still holds": green, "granted": green, "exclusive": green, "shared": green, "yes": green, "met": green,
 	"waits": yellow, "still waits": yellow, "queued": yellow, "recalled": yellow, "delayed": yellow, "in lock-delay": yellow,
 	"closed": yellow, "still closed": yellow,
-	"expired": red, "force-released": red, "revoked": red, "overdue": red, "unavailable": red, "no": red,
+	"expired": red, "force-released": red, "revoked": red, "overdue": red, "unavailable": red, "no": red, "unmet": red,
 }
 
 // State colors the state that text begins with, if w is a terminal and NO_COLOR is not set.

@@ -26,6 +26,7 @@ const (
 	Status                // a state, in color
 	Outcome               // a state and who caused it; continues on the next line instead of losing anything
 	Redundant             // follows from other columns, and is omitted if the row is too wide
+	Sentence              // has no heading, and goes below its row, where a terminal wraps it
 )
 
 // Optional is the MinWidth of a column that is omitted if it is empty in all sampled rows.
@@ -66,7 +67,8 @@ func (t *table) flush() error {
 	header := make([]string, len(t.columns))
 	t.widths, t.omitted = make([]int, len(t.columns)), make([]bool, len(t.columns))
 	for i, c := range t.columns {
-		if c.MinWidth == Optional && !slices.ContainsFunc(t.sample, func(cells []string) bool { return cells[i] != "" }) {
+		isUnused := c.MinWidth == Optional && !slices.ContainsFunc(t.sample, func(cells []string) bool { return cells[i] != "" })
+		if isUnused || c.Kind == Sentence {
 			t.omitted[i] = true
 			continue
 		}
@@ -160,6 +162,9 @@ func (t *table) write(cells []string) error {
 	for i, cell := range cells {
 		c, below := t.columns[i], ""
 		switch {
+		case c.Kind == Sentence && cell != "":
+			continued.WriteString(Wrap(strings.Repeat(" ", t.widths[0]+gap), cell, WidthOf(t.w)))
+			continue
 		case t.omitted[i]:
 			continue
 		case c.MinWidth == Optional:
