@@ -130,6 +130,7 @@ var allowedTestImports = map[string][]string{
 	"internal/cli/bench":      {"internal/server"},
 	"internal/cli/doctor":     {"proto/distlock/v1"},
 	"internal/server/history": {"lease"},
+	"internal/server/expect":  {"lease/machine"},
 	"internal/server/gateway": {"internal/server/bound"},
 	"internal/cli/mcpserver":  {"client/clienttest"},
 	"client/clienttest":       {},

@@ -1,0 +1,162 @@
+package lease
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// expect sets the expected locks, and waits until the manager has logged them.
+func (r *rig) expect(names ...string) {
+	var subjects []Subject
+	elections := make(map[string]bool)
+	for _, name := range names {
+		subjects, elections[name] = append(subjects, Subject{Name: name}), true
+	}
+	r.store.Expect(subjects, elections)
+	if err := r.Ping(r.t.Context()); err != nil {
+		r.t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+// TestDroppedSubjectKeepsItsRecordForADay covers a leader whose file is outdated.
+func TestDroppedSubjectKeepsItsRecordForADay(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		hold := r.hold("a", time.Hour, 0)
+		r.expect("a")
+		first := r.store.Ledger().Records[0]
+		if first.Current.Began != hold.Since {
+			t.Errorf("record = %+v, want the run that began at %d", first, hold.Since)
+		}
+		for absence, isKept := range map[time.Duration]bool{23 * time.Hour: true, 25 * time.Hour: false} {
+			before := r.store.Ledger().Records[0].Since
+			r.expect()
+			time.Sleep(absence)
+			r.expect("a")
+			if after := r.store.Ledger().Records[0].Since; (after == before) != isKept {
+				t.Errorf("after %v, it is expected since %d, and before since %d; want them equal: %t", absence, after, before, isKept)
+			}
+		}
+	})
+}
+
+func TestLedgerIsBounded(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		for file := range 3 {
+			var names []string
+			for i := range MaxSubjects {
+				names = append(names, fmt.Sprint(file, "/", i))
+				r.hold(names[i], time.Second, 0)
+			}
+			r.expect(names...)
+		}
+		time.Sleep(time.Minute)
+		if l := r.store.Ledger(); len(l.Records) != 2*MaxSubjects || len(l.Expiries) < expiriesPerGeneration || len(l.Expiries) > 2*expiriesPerGeneration {
+			t.Errorf("the ledger has %d records and %d expiries, want %d and one or two generations", len(l.Records), len(l.Expiries), 2*MaxSubjects)
+		}
+	})
+}
+
+// countingLog counts the batches that are proposed.
+type countingLog struct {
+	Log
+	batches int
+}
+
+func (l *countingLog) Propose(b machine.Batch, done func(machine.Outcome, error)) {
+	l.batches++
+	l.Log.Propose(b, done)
+}
+
+func TestQuietLeaderAnnotatesOnlyChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := NewStore(0)
+		store.Restore(machine.NewAt(0, machine.LevelAnnotations-1))
+		store.Expect([]Subject{{Name: "a"}}, nil)
+		run := func(what string, want int, meanwhile func()) {
+			log := &countingLog{Log: NewMemoryLog(store)}
+			r := start(t, store, log)
+			time.Sleep(time.Minute)
+			meanwhile()
+			time.Sleep(time.Minute)
+			r.stop()
+			if log.batches != want {
+				t.Errorf("%s proposed %d batches, want %d", what, log.batches, want)
+			}
+		}
+		run("a leader below the level", 0, func() {})
+		run("a leader whose level rises", 1, func() { store.Raise(machine.LevelAnnotations) })
+		run("the next leader", 0, func() {})
+		store.Expect(nil, nil)
+		run("a leader with another file", 1, func() {})
+	})
+}
+
+func TestStandbyIsNotTheLongestWait(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		queue := func(name string, id RequestID) {
+			go r.acquireImplicit(name, time.Hour, WaitForever, id)
+			time.Sleep(time.Minute)
+		}
+		want := func(want time.Duration) {
+			t.Helper()
+			if got := r.LongestWait(); got != want {
+				t.Errorf("the longest wait is %v, want %v", got, want)
+			}
+		}
+		leader := r.hold("election", time.Hour, 0)
+		r.hold("other", time.Hour, 0)
+		queue("election", 1)
+		queue("other", 2)
+		want(2 * time.Minute)
+		r.expect("election")
+		want(time.Minute)
+		queue("election", 1) // replaces the standby's call
+		r.release(leader)
+		synctest.Wait()
+		want(2 * time.Minute)
+	})
+}
+
+func TestGroupIsExpectedUnlessItHasOtherLocks(t *testing.T) {
+	s := storeWithGroups("jobs/", "orders/eu/")
+	want := func(when string, jobs, orders bool) {
+		t.Helper()
+		if all := s.GroupStatus(time.Time{}); all[0].IsExpected != jobs || all[1].IsExpected != orders || all[2].IsExpected {
+			t.Errorf("%s: groups = %+v, want %t, %t and false", when, all, jobs, orders)
+		}
+	}
+	want("without a file", false, false)
+	subjects := []Subject{{Name: "jobs/a"}, {Name: "orders/", IsPrefix: true}}
+	s.Expect(subjects, nil)
+	releaseAt(s, "jobs/a", 1)
+	releaseAt(s, "orders/eu/1", 2)
+	want("with expectations", true, true)
+	releaseAt(s, "jobs/b", 3)
+	want("after another job", false, true)
+	s.Expect(append(subjects, Subject{Name: "jobs/b"}), nil)
+	want("once that is expected", true, true)
+	s.Apply(machine.Batch{Commands: []machine.Command{&machine.Acquire{Request: 9, Names: []string{"jobs/c"}, Mode: machine.Exclusive, TTL: 1}}})
+	want("while a third runs", false, true)
+}
+
+// BenchmarkLedger measures a grant and its release, which match one of the prefixes if there are any.
+func BenchmarkLedger(b *testing.B) {
+	for _, count := range []int{0, MaxSubjects} {
+		b.Run(fmt.Sprint(count, " subjects"), func(b *testing.B) {
+			s := NewStore(0)
+			var saved Ledger
+			for i := range count {
+				saved.Records = append(saved.Records, Record{Subject: Subject{fmt.Sprint("services/", i, "/"), i%2 == 0}})
+			}
+			s.RestoreLedger(saved)
+			for stamp := int64(1); b.Loop(); stamp++ {
+				releaseAt(s, "services/500/order", stamp)
+			}
+		})
+	}
+}
