@@ -23,9 +23,9 @@ and every known member from this machine. It changes nothing, and finishes
 within --timeout even if a server hangs. Use -o wide to also see passed checks.
 
 Findings:
-  PROBLEM  locks are at risk, or will be
+  PROBLEM  locks are at risk or will be, or an expectation is unmet
   hint     worth checking, but may be intentional
-  skipped  not checked; requires the admin verb or a newer server
+  skipped  not checked; requires the admin or read verb, or a newer server
 
 Exit codes:
   0  no problems were found
@@ -107,11 +107,22 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 	if len(fine) > 0 {
 		fmt.Fprintf(w, "healthy: %s\n", strings.Join(fine, ", "))
 	}
+	showVerdictCount(w, r.Verdicts)
 	leader := "no leader"
 	if r.Leader != "" {
 		leader = "leader " + output.Printable(r.Leader)
 	}
 	fmt.Fprintf(w, "%s, %s: %s, %s, %d skipped\n", output.Pluralize(len(r.Members), "member"), leader, output.Pluralize(counts[doctor.Wrong], "problem"), output.Pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
+}
+
+// showVerdictCount says how many expectations were checked, unless the verdicts could not be read.
+func showVerdictCount(w io.Writer, verdicts []client.Verdict) {
+	switch declared := countDeclared(verdicts); {
+	case declared > 0:
+		fmt.Fprintln(w, "checked", output.Pluralize(declared, "expectation"))
+	case verdicts != nil:
+		fmt.Fprintln(w, "checked no expectations; see 'distlock expectations'")
+	}
 }
 
 // pageWidth is the maximum text width, even on a wider terminal.

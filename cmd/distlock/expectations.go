@@ -62,15 +62,12 @@ start the servers with --expectations FILE, and put this in the file:
 
 func showVerdicts(w io.Writer, verdicts []client.Verdict) {
 	var rows [][]string
-	declared, met := 0, 0
+	declared, met := countDeclared(verdicts), 0
 	for _, v := range verdicts {
 		status := "unmet"
 		if v.Met {
 			status = "met"
 			met++
-		}
-		if v.Declared {
-			declared++
 		}
 		rows = append(rows, []string{status, verdictName(v), v.Rules, v.Reason})
 	}
@@ -88,6 +85,15 @@ func showVerdicts(w io.Writer, verdicts []client.Verdict) {
 		fmt.Fprintf(w, ", and %s", output.Pluralize(others, "other problem"))
 	}
 	fmt.Fprintln(w)
+}
+
+func countDeclared(verdicts []client.Verdict) (n int) {
+	for _, v := range verdicts {
+		if v.Declared {
+			n++
+		}
+	}
+	return n
 }
 
 // verdictName distinguishes a prefix and a member from a lock of the same name.

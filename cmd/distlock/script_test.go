@@ -222,6 +222,15 @@ var commands = map[string]func(ts *testscript.TestScript, neg bool, args []strin
 			return call(request)
 		})
 	},
+	// noverdicts simulates a server that predates expectations.
+	"noverdicts": func(ts *testscript.TestScript, neg bool, args []string) {
+		proxy(ts, func(_ context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
+			if method == pb.LockService_Expectations_FullMethodName {
+				return nil, status.Error(codes.Unimplemented, "unknown method")
+			}
+			return call(request)
+		})
+	},
 	// narrow FILE checks that no line is wider than 80 columns.
 	"narrow": func(ts *testscript.TestScript, neg bool, args []string) {
 		colors := regexp.MustCompile(`\x1b\[[0-9;]*m`)

@@ -18,7 +18,7 @@ type Result string
 
 // The values of Result, most severe first.
 const (
-	Wrong  Result = "wrong"  // locks are at risk, or will be
+	Wrong  Result = "wrong"  // locks are at risk or will be, or an expectation is unmet
 	Hint   Result = "hint"   // worth knowing, but possibly intentional
 	Unseen Result = "unseen" // the caller lacks permission, or the server cannot report it
 	Fine   Result = "fine"
@@ -88,6 +88,7 @@ func (r *Report) diagnose(now time.Time) {
 	r.checkConsistency(servers)
 	r.checkIssuers(servers)
 	r.checkSettings(servers)
+	r.reportVerdicts()
 	worst := make(map[string]Result)
 	for _, f := range r.Findings {
 		if was, ok := worst[f.About]; !ok || Compare(f.Result, was) < 0 {

@@ -73,6 +73,8 @@ func setCap(r *Report, used, refused uint64) {
 	setRefused(r, "RESOURCE_EXHAUSTED", time.Second)
 }
 
+var n3IsDown = []client.Verdict{{Kind: "member", Name: "n3", Cause: "down", Reason: "the leader has not reached it for 1m"}}
+
 // TestDiagnose checks that each fault produces the expected findings and no others.
 func TestDiagnose(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -119,11 +121,28 @@ func TestDiagnose(t *testing.T) {
 			"hint cluster refusals a cap or limit",
 		}},
 		"a cap that has been raised": {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", 2*time.Minute) }, nil},
-		"a hot loop": {func(r *Report) {
-			r.Servers[0].Health.RefusedLocks = []client.Refusals{
-				{Name: "hot", LastMinute: 9000, Reason: "LOCK_HELD", Owner: "app1"}, {Name: "cron", LastMinute: 2, Reason: "LOCK_HELD"},
-			}
-		}, []string{`hint cluster refusals lock "hot" was refused about 9000 times in the last minute, last to app1`}},
+		"a standby that polls": {func(r *Report) {
+			r.Servers[0].Health.RefusedLocks = []client.Refusals{{Name: "scheduler", LastMinute: 9000, Reason: "LOCK_HELD", Owner: "app1"}}
+		}, nil},
+		"a met expectation": {func(r *Report) { r.Verdicts = []client.Verdict{{Kind: "lock", Name: "a", Declared: true, Met: true}} }, nil},
+		"an unmet expectation, and files that differ": {func(r *Report) {
+			r.Verdicts = []client.Verdict{{Kind: "prefix", Name: "a/", Rules: "refused at most 5%", Declared: true, Cause: "refused", Reason: "why"}}
+			setDifference(r, "expectations", "none", "")
+		}, []string{`wrong cluster expectation prefix "a/" (refused at most 5%) is unmet: why`, "wrong cluster expectations none on n2, one file on n3"}},
+		"a cause that a newer server has added": {func(r *Report) { r.Verdicts = []client.Verdict{{Declared: true, Cause: "new", Reason: "why"}} },
+			[]string{"wrong cluster expectation why"}},
+		"a lock that keeps expiring": {func(r *Report) {
+			r.Verdicts = []client.Verdict{{Kind: "lock", Name: "a", Cause: "expiring", Reason: "why"}}
+		},
+			[]string{`hint cluster expiring lock "a": why`}},
+		"a down member that only the leader reports": {func(r *Report) { r.Verdicts = n3IsDown }, []string{"wrong n3 member has not reached it"}},
+		"a down member that the leader reports too": {func(r *Report) {
+			stop(r, 2, Unreachable)
+			cut(r, 2, 0, 1)
+			r.Verdicts = n3IsDown
+		}, []string{"wrong n3 clients cannot reach"}},
+		"no right to the verdicts": {func(r *Report) { r.verdictsUnseen = Denied }, []string{"unseen cluster rights see the expectations"}},
+		"no verdicts in time":      {func(r *Report) { r.verdictsUnseen = Silent }, []string{"unseen cluster expectation got no verdict"}},
 		"a node that waits to be added": {func(r *Report) {
 			r.Servers = append(r.Servers, &Server{Address: "n4.example:50051", Endpoint: true, Nodes: []string{"n4"}, Status: &client.Status{NodeID: "n4"}})
 			r.updateMembers()

@@ -34,12 +34,22 @@ func (d *changingDisk) Health(context.Context, *pb.HealthRequest) (*pb.HealthRes
 	return &pb.HealthResponse{Time: timestamppb.Now()}, nil
 }
 
+// hungLeader never gives a verdict.
+type hungLeader struct {
+	pb.UnimplementedLockServiceServer
+}
+
+func (hungLeader) Expectations(ctx context.Context, _ *pb.ExpectationsRequest) (*pb.ExpectationsResponse, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
 // TestDisksAreMeasuredAgain checks that one slow sync is not reported, and that a disk that has just
-// become slow is reported with its full sync time.
+// become slow is reported with its full sync time, even while the verdicts are overdue.
 func TestDisksAreMeasuredAgain(t *testing.T) {
 	const ms = time.Millisecond
 	for samples, want := range map[[3]time.Duration]Result{
-		{300 * ms, 300 * ms, ms}:  Fine,
+		{300 * ms, 300 * ms, ms}:  Unseen, // only the verdicts
 		{ms, 60 * ms, 60 * ms}:    Hint,
 		{ms, 500 * ms, 1500 * ms}: Wrong,
 	} {
@@ -50,6 +60,7 @@ func TestDisksAreMeasuredAgain(t *testing.T) {
 			}
 			s := grpc.NewServer()
 			pb.RegisterClusterServiceServer(s, &changingDisk{samples: samples})
+			pb.RegisterLockServiceServer(s, hungLeader{})
 			go s.Serve(l)
 			defer s.Stop()
 			dial := func(ctx context.Context, _, address string) (net.Conn, error) { return memnet.Dial(ctx, address) }

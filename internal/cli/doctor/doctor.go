@@ -41,8 +41,11 @@ type Report struct {
 	Members   []client.Member `json:"members"` // as reported by the most up-to-date member
 	Servers   []*Server       `json:"servers"`
 	Peers     []*Peer         `json:"peers"`
+	// Verdicts has the leader's verdicts on the expectations. It is nil if they could not be read.
+	Verdicts []client.Verdict `json:"verdicts"`
 
-	hasBrokenLinks bool // some running members cannot reach each other, which explains other symptoms
+	hasBrokenLinks bool    // some running members cannot reach each other, which explains other symptoms
+	verdictsUnseen Trouble // why Verdicts is nil although there is a leader
 }
 
 // Server is the result of probing a client address.
@@ -164,7 +167,10 @@ func Examine(ctx context.Context, cfg Config) (*Report, error) {
 	r.updateMembers()
 	x.recheck(ctx, r)
 	r.updateMembers()
+	var reading sync.WaitGroup // a leader with a hung disk must not use up the time for measuring it
+	reading.Go(func() { x.readVerdicts(ctx, roundTimeout, r) })
 	x.measureDisks(ctx, r)
+	reading.Wait()
 	r.diagnose(time.Now())
 	return r, nil
 }

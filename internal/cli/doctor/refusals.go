@@ -11,12 +11,8 @@ import (
 	"github.com/distlock/distlock/proto/reason"
 )
 
-const (
-	// hotLoop is how many refusals a minute suggest that a client retries without a pause.
-	hotLoop = 600
-	// recentRefusal is how long a principal's last refusal is reported. It covers an hourly job.
-	recentRefusal = time.Hour + 5*time.Minute
-)
+// recentRefusal is how long a principal's last refusal is reported. It covers an hourly job.
+const recentRefusal = time.Hour + 5*time.Minute
 
 // refusalCauses explains the reasons of refusals.
 var refusalCauses = map[string]string{
@@ -70,12 +66,6 @@ func (r *Report) checkRefusals(h *client.Health) {
 			what = fmt.Sprintf("lock %q", p.Name)
 		}
 		r.add(Hint, Cluster, "refusals", refusalAdvice(p), "requests were %s; the last was for %s", DescribeRefusals(p, formatTime), what)
-	}
-	for _, k := range h.RefusedLocks {
-		if k.LastMinute >= hotLoop && k.Reason == reason.LockHeld {
-			r.add(Hint, Cluster, "refusals", "if that client retries in a loop, make it wait for the lock instead",
-				"lock %q was refused about %d times in the last minute, last to %s", k.Name, k.LastMinute, refusedClient(k))
-		}
 	}
 }
 

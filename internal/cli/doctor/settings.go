@@ -48,6 +48,8 @@ func differenceAdvice(d client.SettingDifference) string {
 	switch {
 	case d.Name == "tokens":
 		return "a revoked token works on any member that still lists it, so " + copyFile
+	case d.Name == "expectations":
+		return "only the leader's file counts, and any member may become the leader, so " + copyFile
 	case slices.Contains(accessFiles, d.Name), d.Name == "peer-ca":
 		return copyFile
 	}
@@ -71,7 +73,7 @@ func (r *Report) checkSettings(servers map[string]*Server) {
 			continue // checkIssuers has reported it in more detail
 		}
 		result := Hint
-		if slices.Contains(accessFiles, d.Name) || slices.Contains(requestRules, d.Name) {
+		if slices.Contains(accessFiles, d.Name) || slices.Contains(requestRules, d.Name) || d.Name == "expectations" {
 			result = Wrong
 		}
 		r.add(result, Cluster, d.Name, differenceAdvice(d), "%s", DescribeDifference(d))
