@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -27,6 +28,10 @@ type cluster struct {
 
 // start starts three members on free ports. The caller must call close even if it fails.
 func (c *cluster) start() error {
+	expectationsFile := filepath.Join(c.dir, "expectations.yaml")
+	if err := os.WriteFile(expectationsFile, []byte(expectations), 0o600); err != nil {
+		return err
+	}
 	c.members = make(map[string]*member)
 	peers := make(map[string]string)
 	for _, id := range []string{"n1", "n2", "n3"} {
@@ -45,7 +50,7 @@ func (c *cluster) start() error {
 		m.cfg = server.Config{
 			NodeID: id, DataDir: filepath.Join(c.dir, id), InitialCluster: peers, Version: c.cfg.Version,
 			Address: clients.IP.String(), Port: clients.Port, PeerAddress: peer.String(), HTTPAddress: web.String(),
-			HistoryAge: 24 * time.Hour, HistoryBytes: 16 << 20,
+			HistoryAge: 24 * time.Hour, HistoryBytes: 16 << 20, Expectations: expectationsFile,
 			Listen: m.listen, Dial: m.dial,
 		}
 		peers[id] = peer.String()

@@ -58,6 +58,7 @@ Open the console at http://%[1]s, or try these in another terminal:
 
   export DISTLOCK_ENDPOINTS=%[2]s
   %[3]s lock ls
+  %[3]s expectations
   %[3]s lock history %[4]s
   %[3]s run %[5]s -- printenv DISTLOCK_TOKEN
 

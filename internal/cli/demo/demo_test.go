@@ -165,6 +165,10 @@ func TestWorkload(t *testing.T) {
 				t.Errorf("%s is not healthy", m.ID)
 			}
 		}
+		verdicts, err := c.Expectations(ctx)
+		if err != nil || len(verdicts) != 3 || !verdicts[0].Met { // an unmet one would be first
+			t.Errorf("verdicts = %+v, %v; want three that are met", verdicts, err)
+		}
 		cancel()
 		if err := <-result; err != nil {
 			t.Errorf("Run = %v, want nil after an interrupt", err)

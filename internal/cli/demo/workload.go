@@ -12,6 +12,13 @@ import (
 
 const queueLock = "deploy/production"
 
+// expectations says what healthy means for the workload.
+const expectations = `
+- {lock: ` + queueLock + `, runs-at-most: 30s}
+- {lock: scheduler, vacant-at-most: 1m}
+- {prefix: payments/, refused-at-most: 5%}
+`
+
 // job is one round of a worker. It returns once it has released its locks.
 type job func(ctx context.Context, locks *client.Client)
 
