@@ -23,6 +23,17 @@ metadata:
     app.kubernetes.io/name: distlock
     app.kubernetes.io/instance: "distlock"
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: distlock-expectations
+  labels:
+    app.kubernetes.io/name: distlock
+    app.kubernetes.io/instance: "distlock"
+data:
+  expectations.yaml: |
+    []
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -171,6 +182,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # An older image ignores this variable, but would reject the flag.
+            - name: DISTLOCK_EXPECTATIONS
+              value: /etc/distlock/expectations/expectations.yaml
           ports:
             - {name: grpc, containerPort: 50051}
             - {name: peer, containerPort: 50052}
@@ -199,10 +213,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/distlock}
             - {name: peers, mountPath: /etc/distlock/peers, readOnly: true}
+            - {name: expectations, mountPath: /etc/distlock/expectations, readOnly: true}
       # 288 is mode 0440: the server rejects world-readable keys, and reads these through fsGroup.
       volumes:
         - name: peers
           secret: {secretName: "distlock-peers", defaultMode: 288}
+        - name: expectations
+          configMap: {name: distlock-expectations}
   volumeClaimTemplates:
     - metadata:
         name: data

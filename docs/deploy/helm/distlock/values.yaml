@@ -58,7 +58,11 @@ workloadIdentity:
   publicKeys: false
   audience: distlock
 
-# More server flags, without their dashes, such as {max-ttl: 1h, metrics-groups: [jobs/backup/, jobs/report/]}.
+# What healthy means for your locks, such as [{lock: jobs/report, succeeds-every: 26h}]; see distlock expectations --help.
+# A change restarts no pod.
+expectations: []
+
+# More server flags, without their dashes, such as {max-ttl: 1h, http-host: [a.example.org, b.example.org]}.
 settings: {}
 
 # Each member's volume. Kubernetes does not let you change these after the installation.

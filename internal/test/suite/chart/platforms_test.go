@@ -94,10 +94,10 @@ func TestOptionalValuesReachTheManifests(t *testing.T) {
 		pod + "serviceAccountName":                  "locks",
 		pod + "affinity.podAntiAffinity":            "kubernetes.io/hostname",
 		pod + "topologySpreadConstraints.0":         "name:distlock]] maxSkew:1 topologyKey:rack",
-		pod + "volumes.1.name":                      "audit",
+		pod + "volumes.2.name":                      "audit",
 		container + "args":                          ".svc.corp.test ",
-		container + "env.3.name":                    "GOMEMLIMIT",
-		container + "volumeMounts.2.mountPath":      "/audit",
+		container + "env.4.name":                    "GOMEMLIMIT",
+		container + "volumeMounts.3.mountPath":      "/audit",
 		"ServiceAccount/locks metadata.annotations": "role:locks",
 		"Service/locks metadata.labels":             "public:no",
 		"Service/locks spec":                        "Local ipFamilyPolicy:PreferDualStack loadBalancerClass:own loadBalancerSourceRanges:[192.0.2.0/24]",
@@ -152,5 +152,6 @@ func checkUpgradeFrom(t *testing.T, release string) {
 		}
 	}
 	unchanged(render(t, reusing, values), sameObjects...)
+	render(t, reusing, values+oneExpectation).check(t, fields{expectationsFile: "jobs/report", container + "env": "DISTLOCK_EXPECTATIONS"})
 	unchanged(render(t, reusing, values+optionalValues), set+"selector", set+"volumeClaimTemplates", "Service/locks spec.selector")
 }

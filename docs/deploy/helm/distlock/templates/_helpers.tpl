@@ -65,6 +65,14 @@ file then omits kubernetes-api, which older images reject.
   {{- if regexMatch "^https://kubernetes[.]default([.]svc([.]cluster[.]local)?)?(:443)?/?$" (include "distlock.issuer" .) }}true{{ end }}
 {{- end }}
 
+{{/*
+distlock.mountsExpectations is not empty if the pods read the chart's expectations. They do so even for
+an empty list, so that the first entry restarts nothing. Reused values that lack the key leave the pods as they are.
+*/}}
+{{- define "distlock.mountsExpectations" }}
+  {{- if and (kindIs "slice" .Values.expectations) (not (hasKey (.Values.settings | default dict) "expectations")) }}true{{ end }}
+{{- end }}
+
 {{/* distlock.check rejects the mistakes that values.schema.json cannot explain. */}}
 {{- define "distlock.check" }}
   {{- $settings := .Values.settings | default dict }}

@@ -7,6 +7,7 @@
 {{- $clusterDomain := .Values.clusterDomain | default "cluster.local" }}
 {{- $joinOnly := include "distlock.joinOnly" . }}
 {{- $identity := (.Values.workloadIdentity | default dict).enabled }}
+{{- $expectations := include "distlock.mountsExpectations" . }}
 {{- $affinity := .Values.affinity | default dict }}
 {{- $tls := hasKey $settings "tls-cert" }}
 {{- $scheme := ternary "HTTPS" "HTTP" $tls -}}
@@ -123,6 +124,11 @@ spec:
             - name: DISTLOCK_TLS_CA
               value: {{ get $settings "tls-client-ca" | quote }}
             {{- end }}
+            {{- if $expectations }}
+            # An older image ignores this variable, but would reject the flag.
+            - name: DISTLOCK_EXPECTATIONS
+              value: /etc/distlock/expectations/expectations.yaml
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -160,6 +166,9 @@ spec:
             {{- if $identity }}
             - {name: identity, mountPath: /etc/distlock/identity, readOnly: true}
             {{- end }}
+            {{- if $expectations }}
+            - {name: expectations, mountPath: /etc/distlock/expectations, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -179,6 +188,10 @@ spec:
               - configMap: {name: {{ $name }}-identity}
               - configMap: {name: kube-root-ca.crt}
               - serviceAccountToken: {path: token}
+        {{- end }}
+        {{- if $expectations }}
+        - name: expectations
+          configMap: {name: {{ $name }}-expectations}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -1,0 +1,44 @@
+{{- if and .Values.expectations (hasKey (.Values.settings | default dict) "expectations") }}
+  {{- fail "settings.expectations conflicts with expectations: remove one of them" }}
+{{- end }}
+{{- /* A running server ignores an invalid file, but a restarted one rejects it. These checks must therefore be at least as strict as the server's. */}}
+{{- $seen := dict }}
+{{- range $i, $entry := .Values.expectations }}
+  {{- $subject := pick $entry "lock" "prefix" }}
+  {{- $rules := omit $entry "lock" "prefix" }}
+  {{- $name := $entry.lock | default $entry.prefix | default "" }}
+  {{- if or (ne (len $subject) 1) (not $rules) }}
+    {{- fail (printf "expectations[%d] must have either lock or prefix, and a rule such as succeeds-every" $i) }}
+  {{- else if or (not $name) (gt (len $name) 512) (hasSuffix "*" $name) }}
+    {{- fail (printf "expectations[%d] must name a lock or prefix in 1 to 512 bytes, without a final *" $i) }}
+  {{- else if hasKey $seen (toJson $subject) }}
+    {{- fail (printf "expectations[%d] repeats %q: put all its rules into one entry" $i $name) }}
+  {{- end }}
+  {{- $_ := set $seen (toJson $subject) true }}
+  {{- range $rule, $limit := $rules }}
+    {{- if eq $rule "refused-at-most" }}
+      {{- if not (regexMatch "^[0-9]{1,2}([.][0-9]{1,9})? ?%$" (toString $limit)) }}
+        {{- fail (printf "expectations[%d].%s must be a percentage below 100%%, such as 5%%, got %s" $i $rule (toJson $limit)) }}
+      {{- end }}
+    {{- else if $entry.prefix }}
+      {{- fail (printf "expectations[%d].%s applies to one lock: write lock instead of prefix" $i $rule) }}
+    {{- else if not (regexMatch "^([1-9][0-9]{0,7}s|[1-9][0-9]{0,4}([.][0-9]+)?[mhd])([0-9]{1,2}[hms]){0,3}$" (toString $limit)) }}
+      {{- fail (printf "expectations[%d].%s must be a duration such as 90s, 26h or 8d, got %s" $i $rule (toJson $limit)) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if include "distlock.mountsExpectations" . }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "distlock.fullname" . }}-expectations
+  labels:
+    {{- include "distlock.objectLabels" . | nindent 4 }}
+data:
+  expectations.yaml: |
+    {{- range .Values.expectations }}
+    - {{ toJson . }}
+    {{- else }}
+    []
+    {{- end }}
+{{- end }}
