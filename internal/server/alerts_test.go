@@ -130,6 +130,50 @@ func startLeader(t *testing.T, set ...func(*server.Config)) *rig.Server {
 	return r
 }
 
+// expecting gives a server a file of expectations.
+func expecting(t *testing.T, text string) func(*server.Config) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "expectations.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return func(c *server.Config) { c.Expectations = file }
+}
+
+// runJob acquires a lock, and releases it with an outcome.
+func runJob(r *rig.Server, name string, succeeds bool) {
+	r.T.Helper()
+	h := r.Acquire(name, time.Minute)
+	request := &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), Outcome: &pb.Outcome{Succeeded: succeeds}}
+	if _, err := r.Locks().Release(r.T.Context(), request); err != nil {
+		r.T.Fatal(err)
+	}
+}
+
+// healthyWorkloads runs an election with a standby, a weekly job on its sixth day, and a shop where one order in twenty fails.
+// Each has both a group and an expectation.
+func healthyWorkloads(t *testing.T) fault {
+	const day = 24 * time.Hour
+	r := startLeader(t, withGroups("scheduler", "weekly", "orders/"), func(c *server.Config) { c.Bounds.MaxTTL = 7 * day }, expecting(t, `
+- {lock: scheduler, vacant-at-most: 1m}
+- {lock: weekly, succeeds-every: 8d}
+- {prefix: orders/, refused-at-most: 5%}`)).AwaitNewestLevel()
+	r.Acquire("scheduler", 7*day)
+	ctx, cancel := context.WithCancel(rig.Soon(t))
+	standby := r.Queue(ctx, r.Locks(), &pb.AcquireRequest{Names: []string{"scheduler"}, Ttl: rig.Span(time.Minute), WaitForever: true})
+	r.Clock.Advance(time.Hour)
+	runJob(r, "weekly", true)
+	r.Clock.Advance(6 * day)
+	f := fault{before: scrapeUntil(r, `distlock_group_waiters\{group="scheduler"\} 1`), repeats: true}
+	for i := range 20 {
+		runJob(r, fmt.Sprint("orders/", i), i > 0)
+	}
+	f.after = scrapeNow(r)
+	cancel()
+	<-standby
+	return f
+}
+
 // TestEveryAlertFires injects each fault into real servers, feeds their metrics to promtool, and
 // checks that exactly the expected alerts fire.
 func TestEveryAlertFires(t *testing.T) {
@@ -256,6 +300,14 @@ func TestEveryAlertFires(t *testing.T) {
 			cancel()
 			<-waiting
 		})
+		inject("ExpectationUnmet", func(t *testing.T, f *fault) { // in place of DistlockJobNotRun
+			r := startLeader(t, withGroups("nightly"), expecting(t, "[{lock: nightly, succeeds-every: 26h}]")).AwaitNewestLevel()
+			r.Clock.Advance(time.Hour)
+			runJob(r, "nightly", true)
+			r.Clock.Advance(27 * time.Hour)
+			f.after = scrapeUntil(r, `distlock_expectation_unmet\{cause="not-run",kind="lock",name="nightly"\} 1`)
+		})
+		inject("expectations are met", func(t *testing.T, f *fault) { *f = healthyWorkloads(t) })
 		inject("JobNotRun", func(t *testing.T, f *fault) {
 			r := startLeader(t, withGroups("nightly"))
 			release(r, r.Acquire("nightly", time.Minute))
@@ -265,17 +317,11 @@ func TestEveryAlertFires(t *testing.T) {
 		inject("JobFails", func(t *testing.T, f *fault) {
 			r := startLeader(t, withGroups("nightly")).AwaitNewestLevel()
 			r.Clock.Advance(time.Hour)
-			finish := func(outcome *pb.Outcome) {
-				h := r.Acquire("nightly", time.Minute)
-				if _, err := r.Locks().Release(t.Context(), &pb.ReleaseRequest{LeaseId: h.GetLeaseId(), Token: h.GetToken(), Outcome: outcome}); err != nil {
-					t.Fatal(err)
-				}
-			}
-			finish(&pb.Outcome{Succeeded: true})
+			runJob(r, "nightly", true)
 			r.Clock.Advance(27 * time.Hour)
-			finish(&pb.Outcome{})
+			runJob(r, "nightly", false)
 			f.before, f.repeats = scrapeNow(r), true
-			finish(&pb.Outcome{})
+			runJob(r, "nightly", false)
 			f.after = scrapeNow(r)
 		})
 		inject("ItemsUnowned", func(t *testing.T, f *fault) {

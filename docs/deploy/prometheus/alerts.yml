@@ -138,6 +138,23 @@ groups:
           description: 'Requests of all clients with that principal are being refused. Among its owners, {{ $labels.owners }}.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcapreached
 
+      # The server decides, so change the limits in its file of expectations. Only the leader exports the verdicts.
+      # While there is none to scrape, the second clause keeps the firing alerts for up to two minutes.
+      - alert: DistlockExpectationUnmet
+        expr: |
+          max by (job, kind, name, cause) (distlock_expectation_unmet) == 1
+          or
+          max by (job, kind, name, cause) (ALERTS{alertname="DistlockExpectationUnmet"})
+            and on (job) present_over_time(distlock_expectation_unmet[2m])
+            unless on (job) distlock_expectation_unmet
+        labels: {severity: ticket}
+        annotations:
+          summary: >-
+            {{ if $labels.name }}{{ $labels.name }} in {{ $labels.job }} does not meet its expectation ({{ $labels.cause }})
+            {{- else }}A lock in {{ $labels.job }} keeps expiring{{ end }}
+          description: Run distlock expectations for {{ if not $labels.name }}the lock's name and {{ end }}the full reason.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockexpectationunmet
+
       - alert: DistlockLocksExpire
         expr: |
           sum by (job) (increase(distlock_lost_total{what="hold",cause="expired"}[15m])) > 20
@@ -154,7 +171,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A client has been waiting for a lock in {{ $labels.job }} for {{ $value | humanizeDuration }}
-          description: The holder may be hung while its client keeps renewing the lease. Standby programs wait for a long time by design; if you run any, list them in --metrics-groups and alert on distlock_group_oldest_waiter_seconds for the other groups.
+          description: The holder may be hung while its client keeps renewing the lease. If the client is a standby, give its lock an expectation with vacant-at-most, and its wait no longer counts.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockoldestwaiter
 
       - alert: DistlockClientsCut
@@ -208,12 +225,13 @@ groups:
           description: '{{ $value | humanize }} events could not be written in the last 15 minutes.'
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockauditfails
 
-  # These rules cover every prefix in --metrics-groups, and assume a daily job that takes under two hours.
-  # For other groups, such as an election or a weekly job, narrow the selectors or copy a rule.
+  # These rules cover every prefix in --metrics-groups. Those for jobs assume a daily job that takes under two hours.
+  # For other work, such as an election or a weekly job, write an expectation: the clause on distlock_group_expected then
+  # leaves the group to DistlockExpectationUnmet. While no member is scraped, it uses the last value for as long as its rule could fire.
   - name: distlock-groups
     rules:
       # The two-day windows bridge restarts of in-memory servers and restores. Keep them longer than the threshold.
-      # A group with no known release counts from its first scrape. The last two clauses drop groups that were removed, and workers.
+      # A group with no known release counts from its first scrape. The next two clauses drop groups that were removed, and workers.
       - alert: DistlockJobNotRun
         expr: |
           time() - (
@@ -223,6 +241,7 @@ groups:
           ) > 26 * 3600
           and on (job, group) present_over_time(distlock_group_last_release_timestamp_seconds[1h])
           unless on (job, group) max_over_time(distlock_group_workers[2d]) > 0
+          unless on (job, group) (min by (job, group) (distlock_group_expected) or max by (job, group) (last_over_time(distlock_group_expected[1h]))) == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -230,11 +249,12 @@ groups:
           description: No lock of this group has been released cleanly in that time. The job has not started, is still running, or lost its lock.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobnotrun
 
-      # This needs outcomes, which distlock run and the clients report. The last clause leaves a job that does not run to the alert above.
+      # This needs outcomes, which distlock run and the clients report. The second clause leaves a job that does not run to the alert above.
       - alert: DistlockJobFails
         expr: |
           time() - max by (job, group) (max_over_time(distlock_group_last_success_timestamp_seconds{group!="other"}[2d])) > 26 * 3600
           and sum by (job, group) (increase(distlock_group_outcomes_total{outcome="failed"}[26h])) > 0
+          unless on (job, group) (min by (job, group) (distlock_group_expected) or max by (job, group) (last_over_time(distlock_group_expected[26h]))) == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -249,6 +269,7 @@ groups:
             (distlock_group_oldest_hold_seconds{group!="other"} and on (job, instance) distlock_leader == 1)[3m:30s]
           )) > 2 * 3600
           unless on (job, group) max_over_time(distlock_group_workers[1h]) > 0
+          unless on (job, group) (min by (job, group) (distlock_group_expected) or max by (job, group) (last_over_time(distlock_group_expected[1h]))) == 1
         labels: {severity: ticket}
         annotations:
           summary: '{{ $labels.group }} in {{ $labels.job }} has been running for {{ $value | humanizeDuration }}'
@@ -284,6 +305,7 @@ groups:
           sum by (job, group) (increase(distlock_group_lost_total{group!="other"}[6h])) > 2.5
           and
           sum by (job, group) (increase(distlock_group_lost_total[6h])) > 0.05 * sum by (job, group) (increase(distlock_group_hold_seconds_count[6h]))
+          unless on (job, group) (min by (job, group) (distlock_group_expected) or max by (job, group) (last_over_time(distlock_group_expected[6h]))) == 1
         labels: {severity: ticket}
         annotations:
           summary: '{{ $labels.group }} in {{ $labels.job }} keeps losing its locks'

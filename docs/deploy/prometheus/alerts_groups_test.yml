@@ -121,3 +121,32 @@ tests:
           - {labels: '{alertname="DistlockItemsUnowned",group="neglected"}', value: 1}
           - {labels: '{alertname="DistlockItemsUnowned",group="dead"}', value: 1}
           - {labels: '{alertname="DistlockItemsFailing",group="sick"}', value: 1}
+
+  # Each cluster has a group that breaks all four rules.
+  - name: the job alerts leave a group to its expectations, also while no member is scraped
+    interval: 10m
+    input_series:
+      - {series: 'distlock_leader{job="expected",instance="a"}', values: '1x30'}
+      - {series: 'distlock_group_last_release_timestamp_seconds{job="expected",instance="a",group="g"}', values: '-100000x30'}
+      - {series: 'distlock_group_last_success_timestamp_seconds{job="expected",instance="a",group="g"}', values: '-100000x30'}
+      - {series: 'distlock_group_outcomes_total{job="expected",instance="a",group="g",outcome="failed"}', values: '0+1x30'}
+      - {series: 'distlock_group_oldest_hold_seconds{job="expected",instance="a",group="g"}', values: '100000x30'}
+      - {series: 'distlock_group_lost_total{job="expected",instance="a",group="g",cause="expired"}', values: '0+1x30'}
+      - {series: 'distlock_group_hold_seconds_count{job="expected",instance="a",group="g"}', values: '0+1x30'}
+      - {series: 'distlock_leader{job="unexpected",instance="a"}', values: '1x30'}
+      - {series: 'distlock_group_last_release_timestamp_seconds{job="unexpected",instance="a",group="g"}', values: '-100000x30'}
+      - {series: 'distlock_group_last_success_timestamp_seconds{job="unexpected",instance="a",group="g"}', values: '-100000x30'}
+      - {series: 'distlock_group_outcomes_total{job="unexpected",instance="a",group="g",outcome="failed"}', values: '0+1x30'}
+      - {series: 'distlock_group_oldest_hold_seconds{job="unexpected",instance="a",group="g"}', values: '100000x30'}
+      - {series: 'distlock_group_lost_total{job="unexpected",instance="a",group="g",cause="expired"}', values: '0+1x30'}
+      - {series: 'distlock_group_hold_seconds_count{job="unexpected",instance="a",group="g"}', values: '0+1x30'}
+      # Member b was replaced when the file was added.
+      - {series: 'distlock_group_expected{job="expected",instance="a",group="g"}', values: '1x10 stale _ _ 1x5 0x10'}
+      - {series: 'distlock_group_expected{job="expected",instance="b",group="g"}', values: '0 stale'}
+      # Only member b has the expectation, so it may not be in force.
+      - {series: 'distlock_group_expected{job="unexpected",instance="a",group="g"}', values: '0x30'}
+      - {series: 'distlock_group_expected{job="unexpected",instance="b",group="g"}', values: '1x30'}
+    promql_expr_test:
+      - {expr: &count 'count by (job) (ALERTS{alertstate="firing",group="g"})', eval_time: 1h, exp_samples: [{labels: '{job="unexpected"}', value: 4}]}
+      - {expr: *count, eval_time: 2h10m, exp_samples: [{labels: '{job="unexpected"}', value: 4}]}
+      - {expr: *count, eval_time: 4h, exp_samples: [{labels: '{job="unexpected"}', value: 4}, {labels: '{job="expected"}', value: 4}]}
