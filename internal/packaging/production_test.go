@@ -45,6 +45,7 @@ func TestProductionGuide(t *testing.T) {
 
 	n.signIn()
 	n.changePolicy()
+	n.expectJob()
 	n.scrapeAndBackUp()
 	stop["lock4"] = n.addMember()
 	for _, stopMember := range stop {
@@ -70,6 +71,19 @@ func (n *network) changePolicy() {
 	for _, name := range members {
 		n.await("distlock whoami --context prod --token-file jobs.token --endpoints " + name + ".example.com:50051 | grep billing")
 	}
+}
+
+// expectJob installs the cron recipe's expectation on every member, without a restart.
+func (n *network) expectJob() {
+	n.t.Helper()
+	write := "cat >expectations.yaml <<'END'\n" + documented(n.t, "docs/recipes.md", "succeeds-every") + "END"
+	n.sh("workstation", write)
+	for _, name := range members {
+		n.sh(name, write)
+		n.follow(name, "expectations.new")
+	}
+	n.await("distlock expectations | grep jobs/report/daily")
+	n.await("distlock doctor") // the members' files agree again
 }
 
 // startMember configures and starts a host that has received its files. The returned function stops it.
@@ -147,7 +161,7 @@ func (n *network) scrapeAndBackUp() {
 	}
 	for _, target := range targets {
 		n.sh("workstation", "curl -sSf --cacert pki/ca.crt https://"+target+
-			`/metrics | grep -F 'distlock_group_last_success_timestamp_seconds{group="jobs/report/"} '`)
+			`/metrics | grep -Fx 'distlock_last_reload_successful{what="expectations"} 1'`)
 	}
 	line := strings.SplitN(documented(n.t, guide, "cluster backup"), " ", 6)[5]
 	for range 2 {

@@ -78,6 +78,7 @@ func recipes(t *testing.T) (commands []string, files []block) {
 						commands = append(commands, fields[5])
 					}
 				}
+			case b.language == "yaml": // the orms suite tests the expectation, with Prometheus
 			default:
 				t.Errorf("%s:%d: cannot test an unnamed %q block", page.file, b.line, b.language)
 			}

@@ -302,6 +302,12 @@ func (x *terminal) translate(documented string) (command string, runs bool) {
 		return "distlock demo --once >demo.log || cat demo.log", true
 	case strings.HasPrefix(documented, goRun+"serve "): // the reader leaves it running in another terminal
 		return "distlock serve 2>serve.log & until grep -qs leading serve.log; do sleep 0.1; done", true
+	case strings.HasPrefix(documented, "distlock serve --expectations "): // the reader restarts the server; the session switches to a second one
+		serve, _, _ := strings.Cut(documented, "#")
+		return "export DISTLOCK_PORT=16052 DISTLOCK_ENDPOINTS=" + x.address + ":16052; " + serve + "--data-dir restarted 2>serve.log & server=$!; " +
+			"until distlock expectations >/dev/null 2>&1; do sleep 0.1; done", true
+	case documented == "sleep 10; distlock expectations": // the reader waits for a reload
+		return "kill -HUP $server; while distlock expectations >/dev/null; do sleep 0.1; done; distlock expectations", true
 	case strings.HasPrefix(documented, goRun):
 		return "distlock " + strings.TrimPrefix(documented, goRun), true
 	case strings.HasPrefix(documented, "go run ./"): // the reader has created the program's directory

@@ -108,7 +108,7 @@ func (r *reader) startMember(name string, joins bool) {
 func (r *reader) setUpCluster() {
 	r.succeeds(r.block("production", "cert init"))
 	r.write("pki/policy.yaml", r.block("production", "# policy.yaml"))
-	r.succeeds("cp tokens pki; cp pki/ca.crt .")
+	r.succeeds("cp tokens pki; cp pki/ca.crt .; echo [] >pki/expectations.yaml")
 	for _, name := range []string{"lock1", "lock2", "lock3"} {
 		r.startMember(name, false)
 	}
@@ -116,7 +116,7 @@ func (r *reader) setUpCluster() {
 	r.await("distlock doctor")
 }
 
-// scheduleJob runs the cron recipe. Its alert must become active when the job fails, and end when it succeeds.
+// scheduleJob runs the cron recipe. Its alert must fire when the job fails and is overdue, and end when it succeeds.
 func (r *reader) scheduleJob() {
 	address := r.local.Replace("lock1.example.com:50099")
 	r.succeeds("cp " + filepath.Join(repository, "docs/deploy/prometheus/alerts.yml") + " .")
@@ -133,14 +133,22 @@ func (r *reader) scheduleJob() {
 	command := strings.Replace(strings.SplitN(lines[len(lines)-1], " ", 6)[5], "--hold-at-least 5m", "", 1)
 	cron := fmt.Sprintf("env -i HOME=%s %s sh -c '%s'", r.dir, variables, command)
 
-	const alert = `ALERTS{alertname="DistlockJobFails"}`
-	awaitQuery(`count(distlock_group_outcomes_total{outcome="failed",group!="other"}) == 3`)
+	expect := func(period string) {
+		r.write("expectations.new", strings.Replace(r.block("recipes", "succeeds-every"), "26h", period, 1))
+		r.succeeds("mv expectations.new pki/expectations.yaml")
+	}
+
+	const alert = `ALERTS{alertname="DistlockExpectationUnmet",name="jobs/report/daily",cause="failed"}`
+	expect("1s")
+	r.await("distlock expectations | grep jobs/report/daily")
 	r.write("report.sh", "#!/bin/sh\necho broken; exit 1\n")
 	r.fails(cron, "broken")
 	awaitQuery(alert)
 	r.write("report.sh", "#!/bin/sh\n")
 	r.succeeds(cron)
-	awaitQuery("absent(" + alert + ")")
+	expect("26h")
+	r.await("distlock expectations && distlock expectations | grep 'last succeeded'")
+	awaitQuery(`absent(ALERTS{alertname="DistlockExpectationUnmet"})`)
 }
 
 const javaProgram = `import io.github.distlock.*;
