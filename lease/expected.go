@@ -66,10 +66,8 @@ func (s *Store) Expect(subjects []Subject, elections map[string]bool) {
 	s.expected.Store(&expected{subjects, newSubjectIndex(subjects), elections})
 }
 
-// covers reports whether a lock has an expectation. e may be nil.
-func (e *expected) covers(name string) bool {
-	return e != nil && len(e.index.appendMatches(make([]Subject, 0, 4), name)) > 0
-}
+// hasLock reports whether a lock has an expectation of its own. e may be nil.
+func (e *expected) hasLock(name string) bool { return e != nil && e.index.locks[name] }
 
 // hasStandby reports whether a waiting call is a candidate in an election. e may be nil.
 func (e *expected) hasStandby(c *call) bool {

@@ -89,7 +89,7 @@ type GroupStatus struct {
 	LastSuccess            int64                    // likewise, for a release that reported success
 	Workers, Unowned       int                      // members of the groups that divide items, and their items without a holder
 	Failing                map[division.Failure]int // their items whose function keeps failing
-	// IsExpected means that the group's locks have expectations: at least one does, and no other is held or was the last to be released.
+	// IsExpected means that the group's prefix has an expectation, or that its locks do: at least one, and each that is held or was released last.
 	IsExpected bool
 }
 
@@ -111,15 +111,16 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 
 func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 	all := make([]GroupStatus, len(s.groups.prefixes)+1)
-	expected := s.markExpected(all)
+	expected := s.expected.Load()
+	hasUnexpected := make([]bool, len(all)) // by group: a lock without an expectation is held
 	var list []int
 	var divided []string // the held locks that may belong to a group of workers
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]
 		for _, name := range names {
 			list = s.groups.appendGroup(list, name)
-			if expected != nil && granted && !expected.covers(name) {
-				all[s.groups.groupOf(name)].IsExpected = false
+			if expected != nil && granted && !expected.hasLock(name) {
+				hasUnexpected[s.groups.groupOf(name)] = true
 			}
 			if granted && division.MayBeInGroup(name) {
 				divided = append(divided, name)
@@ -143,26 +144,28 @@ func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 		status.Unowned += census.Unowned()
 		status.countFailing(view, name)
 	}
+	if expected != nil {
+		s.markExpected(all, expected, hasUnexpected)
+	}
 	return all
 }
 
-// markExpected sets IsExpected as far as the released locks decide it, and returns the expectations, or nil.
-func (s *Store) markExpected(all []GroupStatus) *expected {
-	expected := s.expected.Load()
-	if expected == nil {
-		return nil
-	}
-	for _, subject := range expected.subjects {
-		all[s.groups.groupOf(subject.Name)].IsExpected = true
-	}
-	all[len(s.groupLocks)].IsExpected = false // the group of all other locks
+// markExpected sets IsExpected. A shorter prefix does not count, because its rule says nothing about the jobs below it.
+func (s *Store) markExpected(all []GroupStatus, expected *expected, hasUnexpected []bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for group, seen := range s.groupLocks {
-		hasUnexpected := seen.unexpected != "" && !expected.covers(seen.unexpected)
-		all[group].IsExpected = (all[group].IsExpected || expected.covers(s.groups.prefixes[group])) && !hasUnexpected
+	for _, subject := range expected.subjects {
+		group := s.groups.groupOf(subject.Name)
+		if group == len(s.groupLocks) {
+			continue
+		}
+		released := s.groupLocks[group].unexpected
+		hasOthers := hasUnexpected[group] || (released != "" && !expected.hasLock(released))
+		isWholeGroup := subject.IsPrefix && subject.Name == s.groups.prefixes[group]
+		if isWholeGroup || (!subject.IsPrefix && !hasOthers) {
+			all[group].IsExpected = true
+		}
 	}
-	return expected
 }
 
 // countFailing adds the failing items of a group that divides items.

@@ -63,7 +63,7 @@ func (s *Store) recordName(group int, name string) {
 	if group == len(s.groupLocks) {
 		return
 	}
-	if !s.expected.Load().covers(name) {
+	if !s.expected.Load().hasLock(name) {
 		s.groupLocks[group].unexpected = name
 	}
 	switch seen, rest := &s.groupLocks[group], name[len(s.groups.prefixes[group]):]; {

@@ -123,15 +123,15 @@ func TestStandbyIsNotTheLongestWait(t *testing.T) {
 }
 
 func TestGroupIsExpectedUnlessItHasOtherLocks(t *testing.T) {
-	s := storeWithGroups("jobs/", "orders/eu/")
+	s := storeWithGroups("jobs/", "orders/", "orders/report/")
 	want := func(when string, jobs, orders bool) {
 		t.Helper()
-		if all := s.GroupStatus(time.Time{}); all[0].IsExpected != jobs || all[1].IsExpected != orders || all[2].IsExpected {
-			t.Errorf("%s: groups = %+v, want %t, %t and false", when, all, jobs, orders)
+		if all := s.GroupStatus(time.Time{}); all[0].IsExpected != jobs || all[1].IsExpected != orders || all[2].IsExpected || all[3].IsExpected {
+			t.Errorf("%s: groups = %+v, want %t, %t, and no others", when, all, jobs, orders)
 		}
 	}
 	want("without a file", false, false)
-	subjects := []Subject{{Name: "jobs/a"}, {Name: "orders/", IsPrefix: true}}
+	subjects := []Subject{{Name: "jobs/a"}, {Name: "ungrouped"}, {Name: "orders/", IsPrefix: true}}
 	s.Expect(subjects, nil)
 	releaseAt(s, "jobs/a", 1)
 	releaseAt(s, "orders/eu/1", 2)
