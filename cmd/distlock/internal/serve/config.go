@@ -10,9 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/server/expect"
+	"github.com/distlock/distlock/internal/userfile"
+	"github.com/distlock/distlock/internal/yamlfile"
 )
 
 // ConfigCommand returns the commands that check and show the settings.
@@ -23,18 +27,24 @@ func ConfigCommand() *cobra.Command {
 func configCheckCommand() *cobra.Command {
 	f := &serveFlags{}
 	cmd := &cobra.Command{
-		Use: "check FILE", Short: "Validate a configuration file", Args: cmdline.ExactArgs("FILE"),
+		Use: "check FILE", Short: "Validate a configuration file or a file of expectations", Args: cmdline.ExactArgs("FILE"),
 		Long: `Validate a configuration file and the files that it refers to, as 'distlock
 serve --config FILE' would with the same flags and environment variables. Only
 an actual start can show whether a listen address is local and available.
+
+If FILE is a list, it is validated as a file of expectations instead.
 
 Settings and files that probably do not work together cause a warning on
 standard error. Warnings do not change the exit code.
 
 This command changes nothing, and does not start or contact a server.`,
 		Example: `  distlock config check distlock.yaml
-  distlock config check distlock.yaml --node-id n2`,
+  distlock config check distlock.yaml --node-id n2
+  distlock config check expectations.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if isList(args[0]) {
+				return checkExpectations(cmd.OutOrStdout(), args[0])
+			}
 			f.file.path = args[0]
 			if errs := f.check(cmd.Flags()); errs != nil {
 				return &cmdline.ExitError{Code: cmdline.ExitFailed, Err: errs}
@@ -53,6 +63,21 @@ This command changes nothing, and does not start or contact a server.`,
 	}
 	f.add(cmd.Flags())
 	return cmd
+}
+
+// isList reports whether a file holds a YAML list, which a configuration file never does.
+func isList(path string) bool {
+	text, _ := userfile.Read(path) // the check of a configuration file reports both errors
+	content, _ := yamlfile.Parse(text, "")
+	return content != nil && content.Kind == yaml.SequenceNode
+}
+
+func checkExpectations(w io.Writer, path string) error {
+	list, err := expect.Load(path)
+	if err == nil {
+		_, err = fmt.Fprintf(w, "%s: valid, %s\n", output.Printable(path), output.Pluralize(len(list), "expectation"))
+	}
+	return err
 }
 
 func configShowCommand() *cobra.Command {

@@ -156,6 +156,9 @@ func parseSetting(flags *pflag.FlagSet, flag *pflag.Flag, n *yaml.Node) (text st
 	if isEmpty(n) {
 		return "", &cmdline.ExitError{Code: cmdline.ExitUsage, Err: yamlfile.Wrong(n, cmdline.EmptyValueFormat, flag.Name)}
 	}
+	if hasContent := len(n.Content) > 0; hasContent && cmdline.IsFileFlag(flag) {
+		return "", yamlfile.Wrong(n, "%s must name a file, got %s: move it into a file of its own", flag.Name, yamlfile.Shown(n))
+	}
 	switch flag.Value.Type() {
 	case "string":
 		if text, err = yamlfile.Text(n, flag.Name); err != nil && n.Kind == yaml.SequenceNode && n.Style == yaml.FlowStyle { // [::]

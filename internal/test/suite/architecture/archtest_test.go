@@ -105,7 +105,7 @@ var allowedImports = map[string][]string{
 	"cmd/distlock/internal/output":     {"cmd/distlock/internal/cmdline", "internal/escape", "internal/cli/supervise"},
 	"cmd/distlock/internal/serve": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/output", "internal/duration", "internal/escape", "internal/server", "internal/userfile",
-		"internal/yamlfile",
+		"internal/yamlfile", "internal/server/expect",
 		"internal/server/auth", "internal/server/issuers", "internal/pki", "internal/tlsfiles",
 	},
 	"internal/cli/demo":      {"client", "internal/server", "fence", "fence/filefence"},
