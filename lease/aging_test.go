@@ -113,9 +113,9 @@ func TestLongLivedTTLCountsForADay(t *testing.T) {
 func TestTTLUsedJustBeforeARotationCountsForADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := NewStore(0)
-		var recorded machine.RecordedTTLs
-		store.Read(func(m *machine.Machine) { recorded, _ = m.RecordedTTLs() })
-		for range recorded.ForgetsLeft - 1 {
+		var untilRotation uint64
+		store.Read(func(m *machine.Machine) { _, untilRotation = m.RecordedTTL() })
+		for range untilRotation - 1 {
 			store.Apply(machine.Batch{Commands: []machine.Command{&machine.Forget{}}})
 		}
 		r := start(t, store, newScript(store))
@@ -161,17 +161,6 @@ func TestIdleClusterStopsWriting(t *testing.T) {
 			checkSilent("without leases", time.Sleep)
 		})
 	}
-}
-
-func TestNewLeaderEndsRecordingLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := NewStore(0)
-		store.Apply(machine.Batch{Commands: []machine.Command{&machine.GrantLease{Request: recordingRequest, TTL: machine.Duration(day)}}})
-		r := start(t, store, newScript(store))
-		defer r.stop()
-		synctest.Wait()
-		r.checkEmpty()
-	})
 }
 
 func TestRestoreDuringLongGracePeriodWaitsForTheRest(t *testing.T) {

@@ -186,8 +186,6 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 		l.waitEnded(c, r)
 	case c.extras().renews != nil:
 		l.marksCleared(c, serving)
-	case c.recordsTTL():
-		l.endRecording(r.Lease)
 	case c.left && !c.undone:
 		c.fail(l, context.Canceled)
 	case r.Refusal != nil:

@@ -68,7 +68,6 @@ func (l *loop) changeLeadership(change Leadership) {
 		for h := range s.EachLimited {
 			l.armLimit(h, now)
 		}
-		l.endRecording(s.LeaseCreatedBy(recordingRequest)) // the previous leader may have failed in between
 		s.EachWaiter(func(id ID, own bool, request RequestID, principal string) bool {
 			if request >= machine.AnonymousRequest {
 				// Its caller waited on another node, and has no request ID to retry with.

@@ -25,8 +25,9 @@ const (
 
 // Features that share a level with one of those above.
 const (
-	BreakReasons  = SlotLists // ForceRelease.Reason
-	MinHolds      = SlotLists // Acquire.AtLeast
-	LastReleases  = Unused    // replicas save each group's last release beside a snapshot
-	RevokeReasons = Unused    // RevokeLease.Reason
+	BreakReasons  = SlotLists   // ForceRelease.Reason
+	MinHolds      = SlotLists   // Acquire.AtLeast
+	LastReleases  = Unused      // replicas save each group's last release beside a snapshot
+	RevokeReasons = Unused      // RevokeLease.Reason
+	EndedTTLs     = Annotations // the end of a lease records its TTL too
 )

@@ -16,7 +16,7 @@ type grace struct {
 	left  Duration                     // 0 once it has ended
 	freed *btree.Map[string, struct{}] // locks exempt from the grace period
 
-	// The longest TTLs granted in the current and the previous rotation. A lease may outlive
+	// The longest TTLs recorded in the current and the previous rotation. A lease may outlive
 	// both, so LongestTTL also checks the live leases.
 	recent, earlier Duration
 	forgets         uint64 // since the last rotation
@@ -41,16 +41,9 @@ func (m *state) graceOf(name string) Duration {
 	return m.grace.left
 }
 
-// RecordedTTLs has the longest TTLs of recent grants. A rotation drops Earlier, and moves Recent there.
-type RecordedTTLs struct {
-	Recent, Earlier      Duration
-	Forgets, ForgetsLeft uint64 // since the last rotation, and until the next
-}
-
-// RecordedTTLs returns the recorded TTLs, and whether the machine's level records any.
-func (m *state) RecordedTTLs() (RecordedTTLs, bool) {
-	g := &m.grace
-	return RecordedTTLs{Recent: g.recent, Earlier: g.earlier, Forgets: g.forgets, ForgetsLeft: forgetsPerRotation - g.forgets}, m.level.recordsTTLs()
+// RecordedTTL returns the longest TTL of the last two rotations, and the number of Forget commands until the next.
+func (m *state) RecordedTTL() (longest Duration, untilRotation uint64) {
+	return max(m.grace.recent, m.grace.earlier), forgetsPerRotation - m.grace.forgets
 }
 
 // LongestTTL returns the longest TTL among live and recently granted leases, or 0 if there
@@ -73,7 +66,7 @@ func (m *state) HeldFor(ttl Duration) (lock string) {
 	return ""
 }
 
-// recordTTL records the TTL of a new lease.
+// recordTTL records the TTL of a lease that begins or ends.
 func (m *Machine) recordTTL(ttl Duration) {
 	if m.level.recordsTTLs() {
 		m.grace.recent = max(m.grace.recent, ttl)

@@ -109,6 +109,9 @@ func (m *Machine) endAcquisition(l *lease, a *acquisition, cause EndCause, by st
 
 // dropLease removes a lease from the tables. Its acquisitions must have ended.
 func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
+	if m.level.recordsEndedTTLs() {
+		m.recordTTL(l.ttl())
+	}
 	m.leases.Delete(l.id)
 	m.unmark(l.id)
 	if !l.implicit() {

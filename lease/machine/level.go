@@ -33,6 +33,7 @@ const (
 	LevelUnused        Level = featurelevel.Unused
 	LevelOutcomes      Level = featurelevel.Outcomes
 	LevelAnnotations   Level = featurelevel.Annotations
+	levelEndedTTLs     Level = featurelevel.EndedTTLs
 	LevelBreakReasons  Level = featurelevel.BreakReasons
 	LevelMinHolds      Level = featurelevel.MinHolds
 	LevelLastReleases  Level = featurelevel.LastReleases
@@ -524,3 +525,7 @@ func (l Level) outcomeOfAbandon(c *Abandon) *WorkOutcome {
 	}
 	return &WorkOutcome{Detail: "not started"}
 }
+
+// Level 14. Below it a TTL is recorded only at the grant, and so does not count after a long-lived lease has ended.
+
+func (l Level) recordsEndedTTLs() bool { return l >= levelEndedTTLs }
