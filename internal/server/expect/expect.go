@@ -85,6 +85,9 @@ func parse(text []byte) (list []Expectation, err error) {
 	if content == nil { // an editor may have truncated it, and be about to write it
 		return nil, &userfile.FileError{Message: "the file is empty: to expect nothing, write []"}
 	}
+	if content.Kind != yaml.SequenceNode {
+		return nil, yamlfile.Wrong(content, "the file must be a list: begin each entry with a dash, as in '- lock: NAME', and put no key above the entries")
+	}
 	lines := make(map[lease.Subject]int)
 	err = yamlfile.EachItem(content, "the file", func(entry *yaml.Node) error {
 		e, err := parseEntry(entry)
@@ -99,10 +102,7 @@ func parse(text []byte) (list []Expectation, err error) {
 		lines[e.Subject], list = entry.Line, append(list, e)
 		return nil
 	})
-	if err != nil {
-		return nil, yamlfile.ExplainInvisible(text, err)
-	}
-	return list, nil
+	return list, err
 }
 
 func parseEntry(entry *yaml.Node) (e Expectation, err error) {
@@ -150,13 +150,17 @@ func parseSubject(entry *yaml.Node, fields map[string]*yaml.Node) (s lease.Subje
 	if s.Name, err = yamlfile.Text(value, key); err != nil {
 		return s, err
 	}
+	isQuoted := value.Style == yaml.DoubleQuotedStyle // which allows an unusual name
 	switch pasted := yamlfile.PastingMistake(s.Name); {
 	case s.Name == "" || len(s.Name) > lease.MaxName:
 		return s, yamlfile.Wrong(value, "%s must be 1 to %d bytes long, got %d", key, lease.MaxName, len(s.Name))
-	case strings.HasSuffix(s.Name, "*"):
-		return s, yamlfile.Wrong(value, "%s takes no pattern, got %.200q: name one lock, or use %s without the *", key, s.Name, keyPrefix)
-	case pasted != "" && value.Style != yaml.DoubleQuotedStyle: // quotes allow any name
+	case strings.HasSuffix(s.Name, "*"), !isQuoted && strings.Contains(s.Name, "*"):
+		return s, yamlfile.Wrong(value, "%s takes no pattern, got %.200q: name one lock, or use %s with the part before the *", key, s.Name, keyPrefix)
+	case isQuoted:
+	case pasted != "":
 		return s, yamlfile.Wrong(value, "%s", pasted)
+	case !s.IsPrefix && strings.HasSuffix(s.Name, "/"):
+		return s, yamlfile.Wrong(value, "%.200q looks like a prefix: write %s instead of %s, or put the name in double quotes", s.Name, keyPrefix, keyLock)
 	}
 	return s, nil
 }

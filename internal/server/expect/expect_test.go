@@ -41,6 +41,8 @@ func TestMistakesAreExplained(t *testing.T) {
 		"- {lock: a, runs-at-most: }":                                    "got an empty value",
 		"- {prefix: a/, succeeds-every: 1h}":                             "applies to one lock",
 		"- {prefix: a/*, refused-at-most: 5%}":                           "takes no pattern",
+		"- {prefix: a/*/b, refused-at-most: 5%}":                         "takes no pattern",
+		"- {lock: a/, refused-at-most: 5%}":                              "looks like a prefix",
 		"- {prefix: '', refused-at-most: 5%}":                            "must be 1 to 512 bytes",
 		"- {prefix: a, refused-at-most: 0.05}":                           "must be a percentage",
 		"- {prefix: a, refused-at-most: 100%}":                           "below 100%",
