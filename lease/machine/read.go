@@ -151,12 +151,6 @@ func (m *Machine) Find(principal string, id LeaseID, req RequestID) (Result, boo
 	return a.result(), true
 }
 
-// LeaseCreatedBy returns the live lease that a request without a principal created, or 0.
-func (m *Machine) LeaseCreatedBy(req RequestID) LeaseID {
-	id, _ := m.leaseForRequest("", req)
-	return id
-}
-
 // Explain returns what blocks a waiting acquisition, or nil if it is not waiting.
 func (m *state) Explain(id LeaseID, req RequestID) []Obstacle {
 	a := m.acquisition(id, req)
