@@ -56,7 +56,7 @@ func TestServerReadsTheExpectations(t *testing.T) {
 	}
 }
 
-// TestInvalidExpectationsAreRejected covers what would keep a restarted pod from starting.
+// TestInvalidExpectationsAreRejected covers what would keep a restarted pod from starting, and names that would never match.
 func TestInvalidExpectationsAreRejected(t *testing.T) {
 	for list, want := range map[string]string{
 		"[{lock: a, succeed-every: 1h}]":                             "'succeed-every' not allowed",
@@ -64,7 +64,8 @@ func TestInvalidExpectationsAreRejected(t *testing.T) {
 		"[{lock: a}]":                                                "expectations[0] must have either lock or prefix, and a rule",
 		"[{lock: a, prefix: b, refused-at-most: 5%}]":                "must have either lock or prefix",
 		"[{lock: '', runs-at-most: 1h}]":                             "1 to 512 bytes",
-		"[{prefix: a/*, refused-at-most: 5%}]":                       "without a final *",
+		"[{prefix: a/*/b, refused-at-most: 5%}]":                     "without a *",
+		"[{lock: a/, refused-at-most: 5%}]":                          "looks like a prefix",
 		"[{lock: a, runs-at-most: 1h}, {lock: a, runs-at-most: 2h}]": `expectations[1] repeats "a"`,
 		"[{prefix: a, succeeds-every: 1h}]":                          "write lock instead of prefix",
 		"[{lock: a, succeeds-every: 26}]":                            "succeeds-every must be a duration such as 90s, 26h or 8d, got 26",

@@ -9,8 +9,10 @@
   {{- $name := $entry.lock | default $entry.prefix | default "" }}
   {{- if or (ne (len $subject) 1) (not $rules) }}
     {{- fail (printf "expectations[%d] must have either lock or prefix, and a rule such as succeeds-every" $i) }}
-  {{- else if or (not $name) (gt (len $name) 512) (hasSuffix "*" $name) }}
-    {{- fail (printf "expectations[%d] must name a lock or prefix in 1 to 512 bytes, without a final *" $i) }}
+  {{- else if or (not $name) (gt (len $name) 512) (contains "*" $name) }}
+    {{- fail (printf "expectations[%d] must name a lock or prefix in 1 to 512 bytes, without a *" $i) }}
+  {{- else if hasSuffix "/" ($entry.lock | default "") }}
+    {{- fail (printf "expectations[%d].lock looks like a prefix: write prefix instead of lock" $i) }}
   {{- else if hasKey $seen (toJson $subject) }}
     {{- fail (printf "expectations[%d] repeats %q: put all its rules into one entry" $i $name) }}
   {{- end }}
