@@ -29,9 +29,10 @@ func historyCommand() *cobra.Command {
 ends in / selects all locks under it. With --at, show who held and who waited
 for each lock under PREFIX at that time, and which locks were closed.
 
-With --failed, show what needs attention under PREFIX: the locks whose last
-outcome is a failure, those that were lost and not granted again, and the
-groups of workers whose items fail or have no owner.
+With --failed, show the failures under PREFIX: the locks whose last outcome is
+a failure, those that were lost and not granted again, and the groups of
+workers whose items fail or have no owner. Many locks with one prefix share a
+row; to list them all, pass that prefix or -o wide.
 
 TIME is one of:
   90m, 1d12h, now                that long ago

@@ -12,6 +12,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/fold"
 )
 
 // failedResult is the output of `lock history --failed`.
@@ -37,7 +38,7 @@ func (f *historyFlags) checkFailed(cmd *cobra.Command, args []string) error {
 	return cmdline.AtMostOneArg("PREFIX")(cmd, args)
 }
 
-// showFailed prints what needs attention. The server limits the list, so it is not streamed.
+// showFailed prints the failures. The server limits the list, so it is not streamed.
 func (f *historyFlags) showFailed(cmd *cobra.Command, c *client.Client, name string) error {
 	isPrefix := f.prefix || !cmd.Flags().Changed("prefix")
 	h, err := c.History(cmd.Context(), name, append(f.options(cmdline.TimeSpan{First: f.since.First}, 0, isPrefix), client.Failed())...)
@@ -51,12 +52,16 @@ func (f *historyFlags) showFailed(cmd *cobra.Command, c *client.Client, name str
 		}
 	}
 	r.groups = slices.DeleteFunc(r.groups, func(g groupView) bool { return g.Failing+g.Unowned == 0 })
-	return f.Print(cmd.OutOrStdout(), r, func(w io.Writer) { r.show(w, f.Format == "wide") })
+	return f.Print(cmd.OutOrStdout(), r, func(w io.Writer) { r.show(w, name, f.Format == "wide") })
 }
 
 // show prints the locks, oldest failure first, and then the groups.
-func (r failedResult) show(w io.Writer, isWide bool) {
-	table := &historyTable{w: w, view: failedView{}, isWide: isWide}
+func (r failedResult) show(w io.Writer, prefix string, isWide bool) {
+	var view failedView
+	if !isWide {
+		r.Entries, view.folded = foldFailures(r.Entries, prefix)
+	}
+	table := &historyTable{w: w, view: view, isWide: isWide}
 	table.add(r.historyResult) // w is a buffer, so writes cannot fail
 	table.finish(r.historyResult)
 	for _, g := range r.groups {
@@ -66,8 +71,32 @@ func (r failedResult) show(w io.Writer, isWide bool) {
 	}
 }
 
-// failedView has one row per lock, for its last failed or lost hold.
-type failedView struct{}
+// foldFailures keeps the latest entry of each folded row, and returns those rows by that entry's name.
+// It does not fold the prefix that the user has asked for.
+func foldFailures(entries []client.HistoryEntry, prefix string) (kept []client.HistoryEntry, folded map[string]fold.Row) {
+	var locks []fold.Lock
+	endedAt := make(map[string]time.Time)
+	for _, e := range entries {
+		locks, endedAt[e.Name] = append(locks, fold.Lock{Name: e.Name, Principal: e.Principal}), e.EndedAt
+	}
+	folded = make(map[string]fold.Row)
+	isHidden := make(map[string]bool)
+	for _, row := range fold.Rows(locks) {
+		isRequested := prefix != "" && row.Prefix == prefix
+		if len(row.Locks) == 1 || isRequested {
+			continue
+		}
+		latest := slices.MaxFunc(row.Locks, func(a, b fold.Lock) int { return endedAt[a.Name].Compare(endedAt[b.Name]) })
+		folded[latest.Name] = row
+		for _, k := range row.Locks {
+			isHidden[k.Name] = k != latest
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(e client.HistoryEntry) bool { return isHidden[e.Name] }), folded
+}
+
+// failedView has one row per lock or folded prefix, for its last failed or lost hold.
+type failedView struct{ folded map[string]fold.Row }
 
 func (failedView) compare(a, b historyRow) int { return a.EndedAt.Compare(b.EndedAt) }
 
@@ -82,15 +111,21 @@ func (failedView) title(historyRow) string {
 	return "locks that failed or were lost, and have not recovered"
 }
 
-func (failedView) row(e historyRow) (cells []string, warning string) {
+func (v failedView) row(e historyRow) (cells []string, warning string) {
+	if row, isFolded := v.folded[e.Name]; isFolded {
+		e.Name = fmt.Sprintf("%s* (%s)", row.Prefix, output.Pluralize(len(row.Locks), "lock"))
+	}
 	return []string{
 		e.Name, output.Ago(e.EndedAt), tokenCell(e), output.OrDash(e.Owner), visiblePrincipal(e.Principal), heldCell(e, time.Time{}), describeEnd(e),
 	}, ""
 }
 
-func (failedView) footer(summary historyResult, isEmpty bool) (text string) {
+func (v failedView) footer(summary historyResult, isEmpty bool) (text string) {
 	if isEmpty {
 		text = "no lock is failing or has lost its last hold\n"
+	}
+	if len(v.folded) > 0 {
+		text += "a row with * shows the latest of its locks; to list them all, pass its prefix or -o wide\n"
 	}
 	if !summary.sinceTooEarly {
 		text += fmt.Sprintf("the list of %s is complete since %s\n", output.Printable(summary.NodeID), cmdline.LocalTime(summary.Since))

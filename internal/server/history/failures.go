@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock/internal/division"
+	"github.com/distlock/distlock/internal/fold"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -109,21 +110,35 @@ func (l *failureList) remove(name string) {
 	}
 }
 
-// shrink frees a quarter of the list. It groups the locks by the first part of their names and
-// drops the oldest of the largest groups, so that one service's many locks do not displace the rest.
+// shrink frees a quarter of the list, so that one service's many locks do not displace the rest. It drops the oldest locks
+// of the largest folded rows, and then those of the largest top-level prefixes. Each principal is counted separately.
 func (l *failureList) shrink() {
+	type group struct{ principal, prefix string }
 	type candidate struct {
 		*failure
-		newer int // failures in the same group
+		newerInRow, newerInTop int
+	}
+	var locks []fold.Lock
+	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
+		locks = append(locks, fold.Lock{Name: name, Principal: l.byName[name].Principal})
+	}
+	rowOf := make(map[string]string)
+	for _, row := range fold.Rows(locks) {
+		for _, k := range row.Locks {
+			rowOf[k.Name] = row.Prefix
+		}
 	}
 	var all []candidate
-	counts := make(map[string]int)
+	inRow, inTop := make(map[group]int), make(map[group]int)
 	for _, f := range slices.SortedFunc(maps.Values(l.byName), func(a, b *failure) int { return cmp.Compare(b.End, a.End) }) {
-		group := f.Name[:strings.IndexByte(f.Name, '/')+1]
-		all = append(all, candidate{f, counts[group]})
-		counts[group]++
+		row, top := group{f.Principal, rowOf[f.Name]}, group{f.Principal, f.Name[:strings.IndexByte(f.Name, '/')+1]}
+		all = append(all, candidate{f, inRow[row], inTop[top]})
+		inRow[row]++
+		inTop[top]++
 	}
-	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(cmp.Compare(b.newer, a.newer), cmp.Compare(a.End, b.End)) })
+	slices.SortFunc(all, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(b.newerInRow, a.newerInRow), cmp.Compare(b.newerInTop, a.newerInTop), cmp.Compare(a.End, b.End))
+	})
 	for ; l.bytes > l.maxBytes*3/4; all = all[1:] {
 		l.remove(all[0].Name)
 		l.since = max(l.since, all[0].End+1)

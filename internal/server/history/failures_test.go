@@ -117,6 +117,27 @@ func TestFailureOutlastsBusyService(t *testing.T) {
 	})
 }
 
+// TestShrinkKeepsJob lets a job fail before a service does so many times, under names that begin alike.
+func TestShrinkKeepsJob(t *testing.T) {
+	for _, c := range []struct {
+		job, principal string
+		service        func(i int) string
+	}{
+		{"prod/jobs/report", "shop", func(i int) string { return fmt.Sprint("prod/orders/", i) }},
+		{"jobs/db2", "ops", func(i int) string { return fmt.Sprint("jobs/", i) }},
+		{"jobs/report", "shop", func(i int) string { return "tiles" + strings.Join(strings.Split(fmt.Sprintf(":%03d", i), ""), "/") }}, // never folded
+	} {
+		l := &failureList{byName: make(map[string]*failure), changed: make(map[string]struct{}), maxBytes: 100 * entryBytes}
+		l.failed(Entry{Name: c.job, Holder: Holder{Principal: c.principal}})
+		for i := range 500 {
+			l.failed(Entry{Name: c.service(i), Holder: Holder{Principal: "shop"}, End: int64(i + 1)})
+		}
+		if l.byName[c.job] == nil || len(l.byName) > 100 {
+			t.Errorf("%s = %v among %d failures, want it among at most 100", c.job, l.byName[c.job], len(l.byName))
+		}
+	}
+}
+
 func TestFailuresFitLoweredLimit(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		for i := range 1500 {
