@@ -1,85 +1,105 @@
-// What needs attention: the locks that failed or were lost, and the groups whose items fail or have no owner.
+// The table at the top of the overview: the server's verdicts, and the groups whose items fail or have no owner.
 
-import { Failure, pages } from './api.js';
+import { read } from './api.js';
 import { bdi, h } from './dom.js';
-import { ago, command, count, plural, since } from './format.js';
+import { count, localTime, plural } from './format.js';
 import { failingIn, unownedIn } from './groups.js';
-import { badge, describeResult, describeRun, resultOf } from './outcome.js';
-import { address, mark, to } from './views.js';
+import { badge } from './outcome.js';
+import { address, containing, mark, showAll, to } from './views.js';
 
 /**
- * @import { Entry, Gap } from './api.js'
  * @import { Group } from './groups.js'
- * @typedef {{entries: (Entry & {name: string})[], since: string, gaps: Gap[]}} Failed
+ * @import { Live } from './live.js'
+ * @import { Poll } from './poll.js'
+ * @import { Pulse } from './pulse.js'
+ * @typedef {{kind: string, name: string, rules: string, declared: boolean, met: boolean, reason: string, lastSuccessAt?: string}} Verdict
+ * @typedef {{live: Live, pulse: Pulse, may: (verb: string, name: string) => boolean, paint: () => void}} App
  */
 
-const maxRows = 20; // of locks, and of groups
+const maxRows = 20; // until the user asks for all
+const maxAge = 20_000; // ms for which a response counts as current; a hidden tab does not poll
 
-/** Returns the last failed or lost hold of each lock that has not recovered, newest first. @type {() => Promise<Failed>} */
-export async function failedLocks() {
-  const all = { entries: [], since: '', gaps: [] };
-  for await (const { filter, entries, since, gaps } of pages('locks/history', { filter: 'failed' })) {
-    if (filter !== 'failed') throw new Failure({ message: 'the leader is too old to list them' }, 501);
-    Object.assign(all, { entries: all.entries.concat(entries), since, gaps });
-  }
-  all.entries.sort((a, b) => Date.parse(b.endedAt) - Date.parse(a.endedAt));
-  return all;
-}
+/** @type {() => Promise<Verdict[]>} */
+export const readVerdicts = async () => (await read('locks/expectations')).verdicts;
 
-/**
- * Returns the holds to show. Each first part of a name gets a turn, so that one service's many locks do not hide the rest.
- * @type {(holds: Failed['entries']) => Failed['entries']}
- */
-function fairShare(holds) {
-  const counts = new Map();
-  const turns = holds.map(hold => {
-    const part = hold.name.slice(0, hold.name.indexOf('/') + 1), turn = counts.get(part) ?? 0;
-    counts.set(part, turn + 1);
-    return { hold, turn };
-  });
-  const shown = new Set(turns.sort((a, b) => a.turn - b.turn).slice(0, maxRows).map(({ hold }) => hold));
-  return holds.filter(hold => shown.has(hold));
-}
-
-/** @type {(hold: Failed['entries'][0]) => Node} */
-const lockRow = hold => h('li', { key: `lock ${hold.name}` }, badge(resultOf(hold)), h('a', { href: to.lock(hold.name) }, bdi(hold.name)),
-  h('span', { class: 'figure' }, ago(hold.endedAt)),
-  h('p', { class: 'quiet' }, describeResult(hold), ' ', h('span', { class: 'run' }, '(', describeRun(hold), ')')));
-
-/** @type {(group: Group) => Node} */
-function groupRow(group) {
+/** Returns a row for a group whose items fail or have no owner. @type {(group: Group) => Verdict[]} */
+function groupRows(group) {
   const failing = failingIn(group), unowned = unownedIn(group);
   const errors = [...new Set([...group.rows.values()].flatMap(row => [...row.errors]))].sort().join(', ');
-  return h('li', { key: `group ${group.name}` }, badge(failing ? 'failed' : 'lost'),
-    h('a', { href: address('workers', { group: group.name }) }, bdi(group.name)),
-    h('span', { class: 'figure' }, plural(group.members, 'worker')),
-    h('p', { class: 'quiet' }, failing > 0 && mark('lost', [`${plural(failing, 'item')} failing: `, bdi(errors)]), failing > 0 && unowned > 0 && '; ',
-      unowned > 0 && mark('lost', `${plural(unowned, 'item')} without an owner`)));
+  const reason = [failing > 0 && `${plural(failing, 'item')} failing: ${errors}`, unowned > 0 && `${plural(unowned, 'item')} without an owner`]
+    .filter(Boolean).join('; ');
+  return reason ? [{ kind: 'group', name: group.name, rules: 'every item has an owner, and none fails', declared: false, met: false, reason }] : [];
 }
 
-/** Says what the list covers. @type {(failed: {value: ?Failed, failure: ?Failure}) => unknown} */
-function coverage({ value, failure }) {
-  if (failure?.reason === 'NO_HISTORY') return `Failed jobs and lost holds are not listed here, because ${failure.message}.`;
-  if (failure) return `Failed jobs and lost holds ${value ? 'may be out of date' : 'are not listed'}: ${failure.message}.`;
-  if (!value) return 'Loading failures';
-  return [
-    value.entries.length ? ['A lock stays here until it recovers. The list covers the last ', since(value.since), '.']
-      : ['No lock is failing or has lost its last hold in the last ', since(value.since), '.'],
-    value.gaps.length > 0 && ' The history has a gap, in which a lock may have failed or recovered.',
-  ];
+/** Says why the table may be incomplete or out of date, or returns ''. @type {(app: App, verdicts: Poll<Verdict[]>, groups: Poll<Group[]>) => string} */
+function obstacle({ live, pulse }, verdicts, groups) {
+  if (verdicts.failure?.unsupported) return 'This server or its leader is too old to check expectations. Upgrade all members.';
+  if (pulse.status && !pulse.failure && !pulse.status.leader) return 'Nothing can be checked without a leader.';
+  if (verdicts.failure) return `Failed to check the expectations: ${verdicts.failure.message}.`;
+  const failure = groups.failure ?? (live.state === 'lost' && live.failure); // the groups are kept current by events
+  return failure ? `Failed to check the workers' items: ${failure.message}.` : '';
 }
 
-/** @type {(failed: {value: ?Failed, failure: ?Failure}, groups: {value: ?Group[], failure: ?Failure}) => Node} */
-export function attention(failed, groups) {
-  const holds = failed.value?.entries ?? [];
-  const troubled = groups.value?.filter(group => failingIn(group) + unownedIn(group) > 0) ?? [];
-  const total = holds.length + troubled.length, hidden = Math.max(holds.length - maxRows, 0) + Math.max(troubled.length - maxRows, 0);
-  const isKnown = failed.value && groups.value && !failed.failure && !groups.failure;
-  return h('section', { class: 'attention', key: 'attention' },
-    h('h2', {}, total ? `Needs attention (${count(total)})` : isKnown ? 'Nothing needs attention' : 'Failures'),
-    total > 0 && h('ol', {}, troubled.slice(0, maxRows).map(groupRow), fairShare(holds).map(lockRow)),
-    h('p', { class: 'quiet' }, hidden > 0 && [`And ${count(hidden)} more, which `, h('code', {}, command('lock history', '', '--failed')), ' lists. '],
-      groups.failure ? `Failed to check the workers' items: ${groups.failure.message}. `
-        : groups.value?.length > 0 && !troubled.length && 'Every divided item has an owner, and none is failing. ',
-      coverage(failed)));
+/** Returns the heading and the note of a table without unmet rows. @type {(expected: number, seesAll: boolean) => [string, unknown]} */
+function calm(expected, seesAll) {
+  const builtIn = 'No member stays down, no lock keeps expiring, and no divided item is failing or unowned';
+  const scope = !seesAll && ' This covers only the locks that you may read.';
+  if (expected) return [expected > 1 ? `All ${count(expected)} expectations are met` : 'The one expectation is met', [builtIn, '.', scope]];
+  return [builtIn, ['Jobs, elections and services are not checked, because they have no expectations. To add some, use ',
+    h('code', {}, 'distlock serve --expectations FILE'), scope && ['.', scope]]];
+}
+
+/** @type {(verdict: Verdict) => Node} */
+function subjectLink({ kind, name }) {
+  if (kind === 'member') return h('a', { href: '#/cluster' }, 'member ', bdi(name));
+  if (kind === 'group') return h('a', { href: address('workers', { group: name }) }, bdi(name));
+  if (kind === 'prefix') return h('a', { href: to.locks({ prefix: name }) }, bdi(name), '*');
+  return h('a', { href: to.lock(name) }, bdi(name));
+}
+
+/** An unmet row stays unmet until a check says otherwise, but a met row needs a current check. @type {(verdict: Verdict, isCurrent: boolean) => Node} */
+function row(verdict, isCurrent) {
+  const { kind, name, rules, met, reason, lastSuccessAt } = verdict;
+  const status = !met ? [badge('failed'), mark('lost', 'unmet')] : isCurrent ? [badge('met'), mark('held', 'met')] : mark('free', 'unknown');
+  return h('tr', { key: `${kind} ${name}`, class: !met && 'unmet' },
+    h('td', { class: 'status' }, status), h('td', { class: 'name' }, subjectLink(verdict)),
+    h('td', { class: 'rules' }, rules.split(/(?<=,) /).map((rule, i) => [i > 0 && ' ', h('span', {}, rule)])),
+    h('td', { class: 'reason' }, bdi(reason)), h('td', { class: 'success' }, lastSuccessAt && localTime(lastSuccessAt)));
+}
+
+const columns = [['status', 'Status'], ['name', 'Name'], ['rules', 'Expected'], ['reason', 'Reason'], ['success', 'Last success']];
+
+/** @type {(rows: Verdict[], isCurrent: boolean) => Node} */
+const table = (rows, isCurrent) => h('table', { key: 'table', 'aria-label': 'Expectations' },
+  h('thead', {}, h('tr', {}, columns.map(([name, title]) => h('th', { scope: 'col', class: name }, title)))),
+  h('tbody', {}, rows.map(verdict => row(verdict, isCurrent))));
+
+/** Returns a function that renders the table. @type {(app: App, verdicts: Poll<Verdict[]>, groups: Poll<Group[]>) => () => Node} */
+export function attention(app, verdicts, groups) {
+  let search = '', limit = maxRows;
+  const onSearch = e => {
+    search = e.target.value;
+    app.paint();
+  };
+  return () => {
+    const judged = verdicts.value ?? [];
+    const rows = [...judged.filter(v => v.kind === 'member'), ...(groups.value ?? []).flatMap(groupRows), ...judged.filter(v => v.kind !== 'member')];
+    const unmet = rows.filter(v => !v.met).length, problem = obstacle(app, verdicts, groups);
+    const isCurrent = !problem && Date.now() - verdicts.fetchedAt < maxAge;
+    let title = 'Checking', note = problem;
+    if (unmet) title = `Needs attention (${count(unmet)})`;
+    else if (problem) title = 'Health is unknown';
+    else if (isCurrent && groups.value) [title, note] = calm(rows.length, app.may('read', ''));
+    const matches = containing(search), found = rows.filter(v => matches(v.name));
+    return h('section', { class: 'attention', key: 'attention' },
+      h('h2', {}, title),
+      note && h('p', { class: problem ? 'note' : 'quiet' }, note, problem && judged.length > 0 && ' The rows may be out of date.'),
+      (rows.length > maxRows || search) && h('p', { class: 'filters', key: 'search' },
+        h('input', { type: 'search', 'aria-label': 'Find a name', placeholder: 'Find a name', spellcheck: 'false', value: search, oninput: onSearch })),
+      found.length > 0 ? table(found.slice(0, limit), isCurrent) : search && h('p', { class: 'quiet' }, 'No name matches.'),
+      found.length > limit && showAll(found.length, () => {
+        limit = Infinity;
+        app.paint();
+      }));
+  };
 }

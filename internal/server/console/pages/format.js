@@ -39,6 +39,11 @@ export function since(time, after = '') {
   return withTooltip(time, after && !past ? 'just now' : short(past).replace('.0', '') + after);
 }
 
+const dayAndMinute = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
+
+/** Shows a local day and time. @type {(time: string) => Node} */
+export const localTime = time => withTooltip(time, dayAndMinute.format(new Date(time)));
+
 /** Shows how much time is left. */
 export const until = time => withTooltip(time, short(new Date(time) - Date.now()));
 
@@ -56,6 +61,10 @@ export function nameList(names, all = names.length) {
   const shown = names.slice(0, 10);
   return [shown.map((name, i) => [i > 0 && ', ', bdi(name)]), all > shown.length && ` and ${count(all - shown.length)} more`];
 }
+
+/** Quotes any text for YAML, which has JSON's escapes. It also escapes hidden characters. @type {(text: string) => string} */
+export const yamlQuote = text =>
+  Array.from(JSON.stringify(text), char => hidden.test(char) ? `\\U${char.codePointAt(0).toString(16).padStart(8, '0')}` : char).join('');
 
 const unquotable = /\0|\n$/;
 

@@ -13,7 +13,7 @@ import { overview } from './overview.js';
 import { Pulse } from './pulse.js';
 import { signInPage, tokenNote } from './signin.js';
 import { focusRow } from './table.js';
-import { mark } from './views.js';
+import { copyable, mark } from './views.js';
 import { workers } from './workers.js';
 
 const minPaintInterval = 100; // ms; slow paints lengthen the interval to leave time for other work
@@ -62,7 +62,7 @@ function paintNow() {
   if (app.live.state === 'denied' && shown !== 'cluster') paintSignIn();
   else render(document.querySelector('main'), view.render());
   render(document.querySelector('#command'), view.command
-    ? [h('code', {}, view.command), h('button', { type: 'button', onclick: copy }, 'Copy')]
+    ? copyable(view.command)
     : h('p', {}, 'No equivalent command: a shell cannot pass text that contains a NUL byte or ends with a newline.'));
   paintedScrollY = scrollY;
   last = performance.now();
@@ -136,12 +136,6 @@ async function resume() {
     if (error.status !== 401 || !signedIn()) throw error;
     await authenticate('');
   }
-}
-
-async function copy(e) {
-  const text = e.target.previousSibling;
-  getSelection().selectAllChildren(text); // fallback: the clipboard API needs TLS or localhost
-  e.target.textContent = await navigator.clipboard?.writeText(text.textContent).then(() => 'Copied', () => {}) ?? 'Selected';
 }
 
 /** Decodes a URL component. Unlike decodeURIComponent, it accepts hand-typed input such as "50%". */

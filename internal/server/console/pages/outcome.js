@@ -18,7 +18,7 @@ export function resultOf({ outcome, cause }) {
   return cause && cause !== 'released' ? 'lost' : 'released';
 }
 
-/** Marks a failure or a loss by its shape, for readers who cannot see its color. @type {(result: string) => Node} */
+/** Marks a result by its shape, for readers who cannot see its color. @type {(result: string) => Node} */
 export const badge = result => h('i', { class: `badge ${result}`, 'aria-hidden': 'true' });
 
 /** Says how a hold ended, unless it was a plain release. @type {(hold: Entry) => unknown} */

@@ -1,8 +1,9 @@
-// The overview: what needs attention, the longest waits, the most contended locks and recent losses.
+// The overview: the verdicts, other failures, the longest waits, the most contended locks and recent losses.
 
 import { pages, recentRevisions, replay } from './api.js';
-import { attention, failedLocks } from './attention.js';
+import { attention, readVerdicts } from './attention.js';
 import { bdi, h } from './dom.js';
+import { failedLocks, otherFailures } from './failures.js';
 import { ago, count, plural, since } from './format.js';
 import { Groups } from './groups.js';
 import { fetched } from './live.js';
@@ -120,8 +121,9 @@ function rankLocks(awaited, queued = new Map()) {
   return { longest, contended };
 }
 
-/** @param {{live: Live, pulse: {status: any}, paint: () => void}} app */
-export function overview({ live, pulse, paint }) {
+/** @param {import('./attention.js').App} app */
+export function overview(app) {
+  const { live, pulse, paint } = app;
   live.wantEvents();
   /** @type {?Activity} */
   let activity = null;
@@ -133,6 +135,8 @@ export function overview({ live, pulse, paint }) {
   const groupSource = new Groups(live);
   const awaited = new Poll(awaitedLocks, 1_000, changed), groups = new Poll(() => groupSource.read(), 3_000, paint);
   const failed = new Poll(failedLocks, 5_000, paint); // a History call can make the server sync its disk
+  const verdicts = new Poll(readVerdicts, 2_000, paint, 5_000);
+  const verdictTable = attention(app, verdicts, groups), failureList = otherFailures(failed, verdicts, paint);
   live.onEvent = e => {
     activity?.add(e);
     groupSource.observe(e);
@@ -143,7 +147,7 @@ export function overview({ live, pulse, paint }) {
   };
   return {
     title: 'Overview',
-    get command() { return failed.failure?.reason === 'NO_HISTORY' ? 'distlock lock ls --waiting' : 'distlock lock history --failed'; },
+    get command() { return verdicts.failure?.unsupported ? 'distlock lock ls --waiting' : 'distlock expectations'; },
     close() {
       endActivity();
       live.onEvent = null;
@@ -151,15 +155,16 @@ export function overview({ live, pulse, paint }) {
     render() {
       if (source !== live.locks) endActivity(); // the cache was reloaded, so events were missed
       if (!activity && live.state === 'live') [activity, source] = [new Activity(live, changed), live.locks];
-      if (live.read) for (const poll of [failed, awaited, groups]) poll.tick(); // the watch must start first, so that no change is missed
+      if (live.read) for (const poll of [verdicts, failed, awaited, groups]) poll.tick(); // the watch must start first, so that no change is missed
       ranked ??= rankLocks(awaited.value ?? new Map(), activity?.queued);
       const loading = !awaited.value && loadingState(live), locks = pulse.status?.locks;
       const none = text => h('p', { class: 'quiet' }, awaited.failure ? `Unavailable: ${awaited.failure.message}.` : awaited.value ? text : 'Loading locks');
-      const isUnused = locks === 0 && !failed.value?.entries.length;
+      const isUnused = locks === 0 && !failed.value?.entries.length && !verdicts.value?.length;
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Overview'), h('p', { role: 'status' }, awaited.value && locks >= 0 && totals(locks, awaited.value.size))),
         loading || [
-          attention(failed, groups),
+          verdictTable(),
+          failureList(),
           isUnused && emptyState('No locks', 'Acquire one to see it here: ', h('code', {}, 'distlock lock acquire demo --ttl 1m')),
           h('div', { class: 'halves' },
             section('Longest waits', rows(ranked.longest.map(waitRow)) || none('No client is waiting.')),
@@ -199,7 +204,7 @@ const contentionRow = ({ name, waiting, queued }) =>
 function lossRow(e) {
   const by = e.by || e.byPrincipal;
   return row(`${e.revision} ${e.name}`, e.name, ago(e.time),
-    ownerLink(e), ` lost token ${e.token}: `, mark('lost', e.cause), by && [' by ', bdi(by)], e.reason && [', reason: ', bdi(e.reason)]);
+    ownerLink(e), ` lost token ${e.token}: `, e.cause, by && [' by ', bdi(by)], e.reason && [', reason: ', bdi(e.reason)]);
 }
 
 /** @type {(activity: Activity) => unknown[]} */

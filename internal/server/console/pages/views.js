@@ -51,6 +51,19 @@ export const ownerFlags = ({ owner, principal }) => [...(owner ? ['--owner', own
 /** The note after a list that the API truncated. */
 export const more = (all, list) => all > list.length && h('p', { class: 'quiet' }, `and ${count(all - list.length)} more`);
 
+/** The button after a list that shows only its first rows. @type {(all: number, onclick: () => void) => Node} */
+export const showAll = (all, onclick) => h('p', { class: 'actions', key: 'all' }, h('button', { type: 'button', onclick }, `Show all ${count(all)} rows`));
+
+/** Shows text with a button that copies it. @type {(text: string) => Node[]} */
+export const copyable = text => [h('code', {}, text), h('button', { type: 'button', onclick: copy }, 'Copy')];
+
+/** @type {(e: Event) => Promise<void>} */
+async function copy(e) {
+  const text = e.target.previousSibling;
+  getSelection().selectAllChildren(text); // fallback: the clipboard API needs TLS or localhost
+  e.target.textContent = await navigator.clipboard?.writeText(text.textContent).then(() => 'Copied', () => {}) ?? 'Selected';
+}
+
 /** Reopens a list with another filter. It updates the URL, so the view can be shared. */
 export function refilter(view, filter) {
   history.replaceState(null, '', address(view, filter));

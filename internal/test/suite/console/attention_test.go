@@ -1,8 +1,15 @@
 package console
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
+	"net/http"
+	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -17,41 +24,230 @@ func (n *node) runJob(name, owner string, succeeds bool) {
 	n.call("locks/release", object{"name": name, "token": token, "outcome": outcome}, "")
 }
 
-func TestNeedsAttention(t *testing.T) {
-	const listed = ".attention li > a"
+// declineCards fails the work under many numbered locks.
+func (n *node) declineCards(prefix string, count int) {
+	n.t.Helper()
+	for i := range count {
+		name := fmt.Sprint(prefix, 1000+i)
+		n.call("locks/release", object{"name": name, "token": n.hold(name, "shop-1:80"), "outcome": object{"detail": "CardDeclined"}}, "")
+	}
+}
+
+func expectationsFile(t *testing.T, text string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "expectations.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// waitForRecording waits until the server records the runs of jobs/backup, which must have an expectation.
+func (n *node) waitForRecording() {
+	n.t.Helper()
+	eventually(n.t, "a success is recorded", func() bool {
+		n.runJob("jobs/backup", "db-1:5120", true)
+		var response json.RawMessage
+		n.read("locks/expectations", "", &response)
+		return bytes.Contains(response, []byte("it last succeeded"))
+	})
+}
+
+const (
+	heading       = ".attention h2"
+	unmetNames    = ".attention .unmet a"
+	failureNames  = ".failures .name"
+	calmByDefault = "No member stays down, no lock keeps expiring, and no divided item is failing or unowned"
+)
+
+// TestOverviewWithoutExpectations checks that only what is wrong by any definition needs attention.
+func TestOverviewWithoutExpectations(t *testing.T) {
 	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
 	n.runJob("jobs/healthy", "app-1:1", true)
 	n.hold("leader", "web-1:1")
 	n.enqueue(object{"names": []string{"leader"}, "owner": "standby:1"})
-	p := openPage(t, n, "")
-	p.waitForAll(".attention h2", "Nothing needs attention")
-
 	n.runJob("jobs/report", "app-1:2", true)
 	n.runJob("jobs/report", "app-1:3", false)
 	n.hold("jobs/lost", "app-2:1")
 	n.call("locks/force-release", object{"name": "jobs/lost", "by": "maria"}, "")
-	n.hold("outbox/workers/1/2-0000000a", "worker:1")
-	n.call("locks/acquire", object{"names": []string{"outbox/items/a"}, "ttl": "1h", "metadata": object{"distlock.failing": "TimeoutError"}}, "")
-	p.waitForAll(listed, "outbox,jobs/lost,jobs/report")
-	for _, text := range []string{"1 item failing: TimeoutError; 1 item without an owner", "lost: broken by maria", "failed: exit 9"} {
+	n.declineCards("jobs/", 25)
+	p := openPage(t, n, "")
+	p.waitForAll(failureNames, "jobs/* (25 locks),jobs/lost,jobs/report")
+	p.waitForAll(heading, calmByDefault)
+	for _, text := range []string{"Jobs, elections and services are not checked", "lost: broken by maria", "failed: exit 9", "the latest failed: CardDeclined"} {
 		p.waitForText(text)
 	}
+	const red = `(red => [...document.querySelectorAll('main *')].filter(e => getComputedStyle(e).color === red).length)('rgb(179, 38, 30)')`
+	p.waitFor(red + " === 0")
+	p.do(chromedp.Click(".failures .name button"))
+	p.waitForAll(".failures ul > :first-child > a", "jobs/1024")
+	p.waitForText("And 5 more, which distlock lock history jobs/ --failed -o wide lists.")
 
-	n.runJob("jobs/lost", "app-2:2", true)
+	n.hold("outbox/workers/1/2-0000000a", "worker:1")
+	n.call("locks/acquire", object{"names": []string{"outbox/items/a"}, "ttl": "1h", "metadata": object{"distlock.failing": "TimeoutError"}}, "")
+	for range 3 {
+		n.call("locks/acquire", object{"names": []string{"crashes"}, "ttl": "500ms", "waitForever": true}, "")
+	}
+	p.waitForAll(unmetNames, "outbox,crashes")
+	p.waitForAll(heading, "Needs attention (2)")
+	p.waitForText("1 item failing: TimeoutError; 1 item without an owner")
+	p.waitFor(red + " > 0")
+
 	n.call("locks/force-release", object{"name": "outbox/items/a"}, "")
 	n.hold("outbox/items/a", "worker:1")
 	n.hold("outbox/items/b", "worker:1")
-	p.waitForAll(listed, "jobs/report")
-
-	for i := range 25 {
-		n.runJob(fmt.Sprint("orders/", i), "shop:1", false)
-	}
-	p.waitForText("And 6 more")
-	p.do(chromedp.Click(".attention li:last-child > a")) // the newer failures have not displaced it
+	p.waitForAll(unmetNames, "crashes")
+	p.waitForAll(failureNames, "jobs/* (25 locks),jobs/lost,jobs/report")
+	p.do(chromedp.Click(".failures li:last-child .name a"))
 	p.waitForAll("h1", "jobs/report")
 	p.waitFor("document.querySelector('.outcomes .bad').textContent.includes('failed: exit 9')")
 	p.waitFor("document.querySelector('.outcomes > :last-child').textContent.includes('by app-1:2')")
 	p.waitForAll(".owner", "app-1")
+}
+
+// TestOverviewShowsVerdicts follows a row from unmet to met, and copies the lines of the other failures into the file.
+func TestOverviewShowsVerdicts(t *testing.T) {
+	const entries = "- {lock: jobs/backup, succeeds-every: 26h}\n- {lock: scheduler, vacant-at-most: 1s}\n- {prefix: shop/, refused-at-most: 5%}\n"
+	file := expectationsFile(t, entries)
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data"), "--expectations", file).ready()
+	n.waitForRecording()
+	n.runJob("jobs/backup", "db-1:1", false)
+	n.declineCards("shop/", 11)
+	n.declineCards("shop/carts/", 11)
+	n.runJob("shop/report", "app-1:1", false)
+	p := openPage(t, n, "")
+	p.waitForAll(".attention td.name", "scheduler,jobs/backup,shop/*")
+	p.waitForAll(".attention td.status", "unmet,met,met")
+	p.waitForAll(".unmet .rules", "vacant at most 1s")
+	p.waitForText("nobody has held it exclusively for")
+	p.waitForAll(failureNames, "shop/report,shop/carts/* (11 locks)")
+
+	n.hold("scheduler", "web-1:1")
+	p.waitForAll(heading, "All 3 expectations are met")
+	p.waitFor("document.querySelector('.attention tbody > :first-child .success time')")
+
+	odd := []string{"true", "0x1F", "~", " a  b ", "a: b # c", `"\n'`, "a\n- b", "}, {", "\u2028\u0085\x7f\ufeff\U000e0001\U0001f600", "\u201cx\u201d"}
+	listed := 2
+	for _, name := range odd {
+		if hold, ok := n.try("locks/acquire", object{"names": []string{name}, "ttl": "1h"})["hold"].(object); ok { // only legacy data can have the others
+			n.call("locks/release", object{"name": name, "token": hold["token"], "outcome": object{}}, "")
+			listed++
+		}
+	}
+	p.waitFor(fmt.Sprintf("document.querySelectorAll('.entry-line').length === %d", listed))
+	lines := get(p, chromedp.Evaluate[string](`[...document.querySelectorAll('.entry-line code')].map(e => e.innerText).join('\n')`))
+	if err := os.WriteFile(file, []byte(entries+lines), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.reload()
+	p.waitForAll(heading, fmt.Sprintf("All %d expectations are met", 3+listed))
+	p.waitForAll(failureNames, "")
+}
+
+// fakeVerdicts opens the overview behind a proxy. respond sets the proxy's response to requests for the verdicts.
+func fakeVerdicts(t *testing.T, verdicts []object) (p *page, respond func(status int, verdicts []object)) {
+	var response atomic.Value
+	respond = func(status int, verdicts []object) {
+		response.Store(func(w http.ResponseWriter) {
+			w.WriteHeader(status)
+			json.NewEncoder(w).Encode(object{"verdicts": verdicts, "message": http.StatusText(status)})
+		})
+	}
+	respond(http.StatusOK, verdicts)
+	handle := func(w http.ResponseWriter, _ *http.Request) { response.Load().(func(http.ResponseWriter))(w) }
+	return openPage(t, serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/locks/expectations": handle}), ""), respond
+}
+
+func verdict(kind, name string, isMet bool) object {
+	return object{"kind": kind, "name": name, "rules": "succeeds every 26h", "met": isMet, "reason": name + " has a reason"}
+}
+
+// TestOverviewIsCalmOnlyAfterChecking renders the table once for each thing that can keep the page from checking.
+func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
+	met := []object{verdict("lock", "job", true)}
+	p, respond := fakeVerdicts(t, met)
+	const calm, unknown = "The one expectation is met", "Health is unknown"
+	const script = `Promise.all([import('./console/attention.js'), import('./console/api.js')]).then(([{attention}, {Failure}]) => {
+		const failure = status => new Failure({message: 'HTTP ' + status}, status);
+		const app = {live: {state: 'live'}, pulse: {status: {leader: 'n1'}}, may: () => true}, groups = {value: []};
+		const verdicts = {value: [{kind: 'lock', name: 'job', rules: '', met: true}], fetchedAt: Date.now()};
+		%s;
+		return [...attention(app, verdicts, groups)().querySelectorAll('h2, p, td.status')].map(e => e.textContent).join('|');
+	})`
+	for change, want := range map[string]string{
+		"":                                                "^" + calm + `\|` + calmByDefault + `\.\|met$`,
+		"app.may = () => false":                           "^" + calm + ".*only the locks that you may read",
+		"verdicts.failure = failure(404)":                 "^" + unknown + ".*too old.*unknown$",
+		"verdicts.failure = failure(501)":                 "^" + unknown + ".*too old.*unknown$",
+		"verdicts.failure = failure(403)":                 "^" + unknown + ".*HTTP 403.*unknown$",
+		"groups.failure = failure(503)":                   "^" + unknown + ".*workers' items",
+		"app.pulse.status.leader = ''":                    "^" + unknown + ".*without a leader.*unknown$",
+		"verdicts.fetchedAt -= 60000":                     `^Checking\|unknown$`,
+		"groups.value = null":                             "^Checking",
+		"app.live = {state: 'lost', failure: failure(0)}": "^" + unknown,
+		"verdicts.value[0].met = false; verdicts.failure = failure(503)": "^Needs attention.*may be out of date.*unmet$",
+	} {
+		if got := get(p, chromedp.Evaluate[string](fmt.Sprintf(script, change), chromedp.EvalAwaitPromise)); !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("after %q, the table says %q, want %q", change, got, want)
+		}
+	}
+	p.waitForAll(heading, calm)
+	respond(http.StatusServiceUnavailable, nil)
+	p.waitForAll(heading, unknown)
+	respond(http.StatusOK, met)
+	p.waitForAll(heading, calm)
+}
+
+// TestSlowPollIsRepeated checks that one slow response, as during a failover, does not delay the next check by minutes.
+func TestSlowPollIsRepeated(t *testing.T) {
+	const script = `import('./console/poll.js').then(async ({Poll}) => {
+		let now = 0, calls = 0;
+		performance.now = () => now;
+		const poll = new Poll(async () => [calls++, now += 9000], 2000, () => {}, 5000);
+		await poll.tick();
+		await poll.tick();
+		return calls;
+	})`
+	if calls := get(openPage(t, serve(t).ready(), "#/cluster"), chromedp.Evaluate[int](script, chromedp.EvalAwaitPromise)); calls != 2 {
+		t.Errorf("calls = %d, want 2", calls)
+	}
+}
+
+// TestOverviewWithManyVerdicts shows the largest file on a phone.
+func TestOverviewWithManyVerdicts(t *testing.T) {
+	verdicts := []object{verdict("member", "n2", false), verdict("lock", strings.Repeat("long", 100)+"\u202e<b>", false)}
+	for i := range 999 {
+		verdicts = append(verdicts, verdict("lock", fmt.Sprint("jobs/", i), true))
+	}
+	p, _ := fakeVerdicts(t, verdicts)
+	p.size(360, 800)
+	const rows = "document.querySelectorAll('.attention tbody tr').length"
+	p.waitForAll(heading, "Needs attention (2)")
+	p.waitFor(rows + " === 20 && document.documentElement.scrollWidth <= 360")
+	p.waitForAll(".unmet:first-child a[href='#/cluster']", "member n2")
+	p.waitForText(`long\u202e<b> has a reason`)
+	p.do(chromedp.Click(".attention .actions button"))
+	p.waitFor(rows + " === 1001")
+	p.do(chromedp.SendKeys(".attention input", "/998"))
+	p.waitForAll(".attention td.name", "jobs/998")
+	p.waitForAll(heading, "Needs attention (2)")
+}
+
+// TestFold runs the cases of internal/fold.
+func TestFold(t *testing.T) {
+	cases, err := os.ReadFile("../../../fold/testdata/cases.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const script = `import('./console/fold.js').then(({fold}) => %s.flatMap(({name, locks, want}) => {
+		const fill = (text, i) => text.replace('#', i).replace('@', String.fromCharCode(97 + i));
+		const holds = locks.flatMap(([name, principal, length]) => Array.from({length}, (_, i) => ({name: fill(name, i), principal: fill(principal, i)})));
+		const got = fold(holds).map(({prefix, holds}) => holds.length > 1 ? prefix + '*' + holds.length : prefix).sort().join(' ');
+		return got === want ? [] : name + ': rows = ' + got + ', want ' + want;
+	}))`
+	for _, wrong := range get(openPage(t, serve(t).ready(), ""), chromedp.Evaluate[[]string](fmt.Sprintf(script, cases), chromedp.EvalAwaitPromise)) {
+		t.Error(wrong)
+	}
 }
 
 // TestOverviewListsNoUnrelatedLocks checks that the overview and the Workers page leave the selection to the server.

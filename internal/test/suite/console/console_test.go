@@ -620,7 +620,7 @@ func TestLongListsOnPhone(t *testing.T) {
 }
 
 // cluster starts three members and returns them with the leader's index.
-func cluster(t *testing.T) (nodes []*node, leader int) {
+func cluster(t *testing.T, args ...string) (nodes []*node, leader int) {
 	t.Helper()
 	var peers, list []string
 	for i := range 3 {
@@ -628,7 +628,8 @@ func cluster(t *testing.T) (nodes []*node, leader int) {
 		list = append(list, fmt.Sprintf("n%d=%s", i+1, peers[i]))
 	}
 	for i := range 3 {
-		nodes = append(nodes, serve(t, "--data-dir", filepath.Join(t.TempDir(), "data"), "--node-id", fmt.Sprintf("n%d", i+1), "--peer-address", peers[i], "--initial-cluster", strings.Join(list, ","), "--election-timeout", "1s"))
+		own := []string{"--data-dir", filepath.Join(t.TempDir(), "data"), "--node-id", fmt.Sprintf("n%d", i+1), "--peer-address", peers[i]}
+		nodes = append(nodes, serve(t, slices.Concat(own, []string{"--initial-cluster", strings.Join(list, ","), "--election-timeout", "1s"}, args)...))
 	}
 	for _, n := range nodes {
 		n.ready()
@@ -874,9 +875,11 @@ func (p *page) checkAccessibility(what string) {
 
 // TestAccessibility checks that axe finds no violations in any view or dialog.
 func TestAccessibility(t *testing.T) {
-	nodes, leader := cluster(t)
+	nodes, leader := cluster(t, "--expectations", expectationsFile(t, shopExpectations))
 	n := nodes[leader]
 	n.seedShop()
+	n.waitForRecording()
+	n.declineCards("checkout/", 37)
 	n.hold("exports/daily", "exports-29471520-x7k2p:1")
 	n.call("locks/force-release", object{"name": "exports/daily", "by": "maria"}, "")
 	n.seedJobs()
@@ -890,7 +893,7 @@ func TestAccessibility(t *testing.T) {
 		time.Sleep(time.Minute)
 	}
 	for _, view := range []struct{ at, says, shot string }{
-		{"#/overview", "Needs attention (3)", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
+		{"#/overview", "checkout/* (37 locks)", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
 		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "The chain ends at", "lock"}, {"#/cluster", "Limits", "cluster"},
 		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
 		{"#/locks?owner=billing-1:4711", "holding", ""},

@@ -54,8 +54,11 @@ func TestHealthOnEveryPage(t *testing.T) {
 		p.waitForHealth("degraded", fmt.Sprintf("Member n%d is down. One more failure can stop the cluster.", first+1))
 	}
 
-	p.goTo("#/cluster")
+	p.goTo("#/overview")
+	p.waitFor("/^(No member stays down|Needs attention)/.test(document.querySelector('.attention h2').textContent)")
 	nodes[second].kill()
+	p.waitForText("Nothing can be checked without a leader.")
+	p.goTo("#/cluster")
 	p.waitForHealth("no leader", fmt.Sprintf("Member n%d sees no leader, and cannot reach n%d and n%d.", leader+1, min(first, second)+1, max(first, second)+1))
 
 	nodes[leader].kill()

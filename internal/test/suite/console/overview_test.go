@@ -68,6 +68,6 @@ func TestOverviewLooksFurtherBack(t *testing.T) {
 	n.fill(8_100) // two revisions each
 	p := openPage(t, n, "#/overview")
 	p.waitForText("No losses in the last")
-	p.waitFor("document.querySelector('main button')?.click() ?? !document.querySelector('main button')") // it ignores clicks while it loads
+	p.waitFor("(button => button?.click() ?? !button)(document.querySelector('main > section:last-child button'))") // it ignores clicks while it loads
 	p.waitForText("1 loss in the last")
 }

@@ -88,6 +88,14 @@ func (n *node) generateLoad(ctx context.Context) {
 	}
 }
 
+// shopExpectations covers seedShop and seedJobs. The report is overdue by the time of the screenshots.
+const shopExpectations = `
+- {lock: jobs/report, succeeds-every: 1m}
+- {lock: jobs/backup, succeeds-every: 26h, runs-at-most: 2h}
+- {lock: leader/web, vacant-at-most: 1m}
+- {prefix: orders/, refused-at-most: 5%}
+`
+
 // seedJobs creates a job that has begun to fail, and a group of workers with a failing item.
 func (n *node) seedJobs() {
 	for i, owner := range []string{"app-1:2210", "app-2:3107", "app-1:2954", "app-2:3811"} {

@@ -1,0 +1,30 @@
+// Groups failed locks by prefix, so that a service's many locks do not bury a job. internal/fold has the same rules, and explains them.
+
+/**
+ * @import { Entry } from './api.js'
+ * @typedef {Entry & {name: string}} Hold
+ * @typedef {{prefix: string, holds: Hold[]}} Row one lock, or several locks and their prefix
+ */
+
+const few = 10; // names that may follow a prefix before it is folded
+
+/** @type {(prefix: string, hold: Hold) => string} */
+const nextPart = (prefix, { name }) => /^[^/:._-]*[/:._-]?/.exec(name.slice(prefix.length))[0];
+
+/** Puts each lock into one row. The names must be distinct. @type {(holds: Hold[], prefix?: string) => Row[]} */
+export function fold(holds, prefix = '') {
+  if (holds.length === 1) return [{ prefix: holds[0].name, holds }];
+  const kept = [], branches = [];
+  for (const [part, branch] of Map.groupBy(holds, hold => nextPart(prefix, hold))) {
+    (prefix || /\d/.test(part) ? branches : kept).push(fold(branch, prefix + part));
+  }
+  return [...kept.flat(), ...branches.length > few ? merge(prefix, branches.flat()) : branches.flat()];
+}
+
+/** Makes one row of many, but leaves out a few that differ from the rest. @type {(prefix: string, rows: Row[]) => Row[]} */
+function merge(prefix, rows) {
+  const kinds = [...Map.groupBy(rows, ({ holds }) => [holds[0].principal, /\d/.test(nextPart(prefix, holds[0])), holds.length > 1].join()).values()];
+  const rare = kinds.filter(alike => alike.length <= few).flat(), common = kinds.filter(alike => alike.length > few).flat();
+  const [apart, merged] = rare.length > few ? [[], rows] : [rare, common];
+  return [...apart, { prefix, holds: merged.flatMap(row => row.holds) }];
+}
