@@ -145,6 +145,10 @@ func (q inquiry) verdict(isRecording bool) Verdict {
 		}
 	}
 	v.Reason = cmp.Or(strings.Join(bad, "; "), strings.Join(good, "; "), "it is not running")
+	if last := q.record.Last; q.SucceedsEvery == 0 && !q.isRunning() && (last.Failed || last.Lost != "") { // no rule has mentioned it
+		_, event := q.describeLast()
+		v.Reason += "; " + event
+	}
 	return v
 }
 

@@ -161,8 +161,8 @@ func TestRunThatHangs(t *testing.T) {
 		run := s.hold("job")
 		time.Sleep(121 * time.Minute)
 		s.want(CauseRunsLong, "host1 has held it for 2h1m")
-		s.release(run, success)
-		s.want("", "it is not running")
+		s.release(run, &machine.WorkOutcome{Detail: "killed by SIGKILL"})
+		s.want("", "it is not running; its last run, by host1, failed 0s ago (killed by SIGKILL)")
 	})
 }
 
