@@ -16,7 +16,7 @@ import (
 //
 // The release reports fn's Outcome: a success, or a failure with the error's type but not its text.
 // An exceeded deadline, a panic and runtime.Goexit are failures. It reports none after a cancellation,
-// a recall or a loss. SetOutcome takes precedence.
+// a recall or a loss, and no success for a Shared lock without a Limit. SetOutcome takes precedence.
 //
 // Do waits up to two seconds for a server to acknowledge the release, even if ctx is done. After
 // that, the release continues in the background and does not count as an error.

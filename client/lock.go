@@ -28,7 +28,8 @@ type Lock struct {
 	ctx       context.Context
 	cancel    context.CancelCauseFunc
 
-	onRecall func(Recall) // may be nil
+	onRecall   func(Recall) // may be nil
+	isReadLock bool         // shared without a limit
 
 	original *Lock // the first handle if this one came from Share, else nil; it holds the state below, except released
 
@@ -94,6 +95,7 @@ func newLock(c *Client, g *pb.Hold, a *acquisition, m *lockMemory) *Lock {
 	l.client, l.token, l.leaseID, l.ttl = c, fence.Token(g.GetToken()), g.GetLeaseId(), g.GetTtl().AsDuration()
 	l.names, l.floors, l.request, l.atLeast = m.name[:0], m.floor[:0], a.req.GetRequestId(), a.o.atLeast
 	l.metadata, l.onRecall, l.lockDelay, l.vouchedUntil = a.req.GetMetadata(), a.o.onRecall, a.o.lockDelay, unlimited
+	l.isReadLock = a.req.GetMode() == pb.Mode_MODE_SHARED && a.req.GetLimit() == 0
 	for _, k := range g.GetLocks() {
 		l.names, l.floors = append(l.names, k.GetName()), append(l.floors, fence.Token(k.GetFloor()))
 	}

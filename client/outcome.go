@@ -49,8 +49,12 @@ func jobOutcome(ctx context.Context, err error) *pb.Outcome {
 	return Outcome{Detail: errorType(err)}.proto()
 }
 
-// recordOutcome is SetOutcome, unless the caller has set one or the lock was recalled.
+// recordOutcome is SetOutcome, unless the caller has set one or the lock was recalled. It drops a
+// reader's success, which would hide the failure of a job that writes under the same lock.
 func (l *Lock) recordOutcome(o *pb.Outcome) {
+	if l.isReadLock && o.GetSucceeded() {
+		return
+	}
 	l.client.renewal.mu.Lock()
 	defer l.client.renewal.mu.Unlock()
 	if l.outcome == nil && l.recall == nil {

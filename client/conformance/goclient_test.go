@@ -44,6 +44,7 @@ type command struct {
 	AtLeast   float64  `json:"at_least"`
 	LockDelay float64  `json:"lock_delay"`
 	MaxDoubt  float64  `json:"max_doubt"` // only the Go client has this option
+	Mode      string   `json:"mode"`
 	Limit     uint32   `json:"limit"`
 	Permits   uint32   `json:"permits"`
 }
@@ -230,10 +231,16 @@ func (p *goProgram) runJob(ctx context.Context, c command) (err error) {
 		}
 		return nil
 	}
+	var opts []client.AcquireOption
+	if c.Limit != 0 {
+		opts = append(opts, client.Limit(c.Limit))
+	} else if c.Mode == "shared" {
+		opts = append(opts, client.Shared())
+	}
 	if c.Do == "lead" {
-		err = p.client.Elect(ctx, c.Name, "", job)
+		err = p.client.Elect(ctx, c.Name, "", job, opts...)
 	} else {
-		err = p.client.Do(ctx, c.Name, job)
+		err = p.client.Do(ctx, c.Name, job, opts...)
 	}
 	if errors.Is(err, JobError{}) || errors.Is(err, context.Canceled) {
 		return nil

@@ -84,7 +84,7 @@ class Program:
             return {}
         if what in ("work", "lead"):
             with contextlib.suppress(JobError, KeyboardInterrupt):
-                self.run_job(what, name, command["value"])
+                self.run_job(what, name, command["value"], job_options(command))
             return {}
         if what == "close":
             self.client.close()
@@ -110,15 +110,15 @@ class Program:
         lock.check()
         return state(lock)
 
-    def run_job(self, scope: str, name: str, ending: str) -> None:
+    def run_job(self, scope: str, name: str, ending: str, options: Answer) -> None:
         def job(lock: distlock.HeldLock) -> None:
             if ending == "recall":
                 self.lead(lock)
             end_job(lock, ending, KeyboardInterrupt())
 
         if scope == "lead":
-            return self.client.elect(name, "", job)
-        with self.client.lock(name) as lock:
+            return self.client.elect(name, "", job, **options)
+        with self.client.lock(name, **options) as lock:
             job(lock)
 
     def lead(self, lock: distlock.HeldLock) -> None:
@@ -143,6 +143,10 @@ class Program:
             time.sleep(60)
             os._exit(0)
         return {"held": os.read(read, 10).decode()}
+
+
+def job_options(command: Answer) -> Answer:
+    return {"shared": command.get("mode") == "shared", "limit": command.get("limit", 0)}
 
 
 def jump(seconds: float) -> Answer:

@@ -8,7 +8,7 @@ import time
 from typing import Dict, Set
 
 import distlock
-from program import Answer, JobError, end_job, failure, jump, options, respond, state
+from program import Answer, JobError, end_job, failure, job_options, jump, options, respond, state
 
 
 class Program:
@@ -34,15 +34,15 @@ class Program:
             .acquire()
         )
 
-    async def run_job(self, scope: str, name: str, ending: str) -> None:
+    async def run_job(self, scope: str, name: str, ending: str, options: Answer) -> None:
         async def job(lock: distlock.AsyncHeldLock) -> None:
             while ending == "recall" and not lock.deposed:
                 await asyncio.sleep(0.01)
             end_job(lock, ending, asyncio.CancelledError())
 
         if scope == "lead":
-            return await self.client.elect(name, "", job)
-        async with self.client.lock(name) as lock:
+            return await self.client.elect(name, "", job, **options)
+        async with self.client.lock(name, **options) as lock:
             await job(lock)
 
     async def do(self, command: Answer) -> Answer:
@@ -84,7 +84,7 @@ class Program:
             return {}
         if what in ("work", "lead"):
             with contextlib.suppress(JobError, asyncio.CancelledError):
-                await self.run_job(what, name, command["value"])
+                await self.run_job(what, name, command["value"], job_options(command))
             return {}
         if what == "close":
             await self.client.close()

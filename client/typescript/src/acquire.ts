@@ -19,7 +19,8 @@ export async function acquire(start: () => Thread, under: Under, names: string |
   const thread = start();
   const tenure = new Tenure(thread, describeLock(name), name, "lease" in under ? under.lease : undefined);
   const request = thread.call("acquire", Object.assign(args, { handle: tenure.handle }), name, options.signal);
-  return new Lock(tenure, await tenure.start(request, args.fields.holdAtLeast !== undefined));
+  const isReadLock = args.fields.mode === "shared" && args.fields.limit === undefined;
+  return new Lock(tenure, await tenure.start(request, args.fields.holdAtLeast !== undefined), isReadLock);
 }
 
 function toArgs(under: Under, names: unknown, options: AcquireOptions): Omit<AcquireArgs, "handle"> {

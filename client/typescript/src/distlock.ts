@@ -81,7 +81,8 @@ export class Distlock implements AsyncDisposable {
 
   /**
    * Runs work under a lock, and returns its result. It throws LostError if the lock was lost in the meantime.
-   * The release reports a success, or a failure with the error's type. It reports neither after a cancellation or a recall.
+   * The release reports a success, or a failure with the error's type. It reports neither after a cancellation or a recall,
+   * and no success for a shared lock without a limit.
    */
   async using<T>(names: string | readonly string[], options: AcquireOptions, work: Work<T>): Promise<T> {
     validate.callback("work", work);

@@ -27,11 +27,13 @@ export class Lock implements PassHolder, AsyncDisposable {
 
   readonly #tenure: Tenure;
   readonly #locks: Grant["locks"];
+  readonly #isReadLock: boolean;
 
   /** @internal */
-  constructor(tenure: Tenure, grant: Grant) {
+  constructor(tenure: Tenure, grant: Grant, isReadLock: boolean) {
     this.#tenure = tenure;
     this.#locks = grant.locks;
+    this.#isReadLock = isReadLock;
     this.names = grant.locks.map((lock) => lock.name);
     this.token = grant.token;
     this.leaseId = grant.leaseId;
@@ -142,9 +144,15 @@ export class Lock implements PassHolder, AsyncDisposable {
 
   /** Disposes of the lock, and returns its loss, even if the work has already tried to release it. */
   async #finish(outcome?: Outcome): Promise<LostError | undefined> {
-    if (outcome && !this.recall) this.#tenure.outcome ??= outcome;
+    this.#record(outcome);
     const ended = await this.#tenure.dispose().then(() => this.#tenure.ended, (error: unknown) => error);
     return ended instanceof LostError ? ended : undefined;
+  }
+
+  /** Sets the outcome, unless the caller has set one or the lock was recalled. */
+  #record(outcome?: Outcome): void {
+    if (this.#isReadLock && outcome?.succeeded) return; // it would hide the failure of a job that writes under the same lock
+    if (outcome && !this.recall) this.#tenure.outcome ??= outcome;
   }
 
   async #updateMetadata(metadata: Record<string, string>, merge: boolean): Promise<void> {

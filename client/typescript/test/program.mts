@@ -19,6 +19,7 @@ interface Command {
   at_most?: number;
   at_least?: number;
   lock_delay?: number;
+  mode?: string;
   limit?: number;
   permits?: number;
   to: number;
@@ -86,7 +87,7 @@ async function aborted(signal: AbortSignal): Promise<void> {
 class JobError extends Error {}
 
 /** Runs a job that ends in the way that the command's value names. */
-async function runJob(client: Distlock, { do: scope, name, value }: Command): Promise<void> {
+async function runJob(client: Distlock, { do: scope, name, value, mode, limit }: Command): Promise<void> {
   const cancellation: unknown = AbortSignal.abort().reason;
   const job = async (_: AbortSignal, lock: Lock): Promise<void> => {
     if (value === "recall") await aborted(lock.recalled);
@@ -94,7 +95,8 @@ async function runJob(client: Distlock, { do: scope, name, value }: Command): Pr
     if (value === "own" || value === "error") throw new JobError("secret");
     if (value === "abort") throw cancellation;
   };
-  await (scope === "lead" ? client.elect(name, {}, job) : client.using(name, {}, job)).catch((error: unknown) => {
+  const options = { shared: mode === "shared", limit };
+  await (scope === "lead" ? client.elect(name, options, job) : client.using(name, options, job)).catch((error: unknown) => {
     if (!(error instanceof JobError) && error !== cancellation) throw error;
   });
 }

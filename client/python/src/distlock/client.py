@@ -89,7 +89,8 @@ class LockRequest:
     """A request for locks. Call acquire(), or use it in a with statement.
 
     A with block reports a success, or a failure with the exception's type but not its text. It
-    reports neither after a cancellation, a recall or a loss.
+    reports neither after a cancellation, a recall or a loss, and no success for a shared lock
+    without a limit.
     """
 
     def __init__(self, core: Core, wanted: Wanted, lease: Optional[LeaseState] = None) -> None:

@@ -17,14 +17,14 @@ def record_outcome(hold: Hold, error: Optional[BaseException]) -> None:
     state = state_of(hold)
     if state.outcome is not None or state.recall or state.lease.keeper.closed:
         return
-    if error is None:
-        state.outcome = _SUCCESS
-    elif _is_cancellation(error):
+    if error is not None and _is_cancellation(error):
         return
-    elif isinstance(error, SystemExit) and error.code in (None, 0):
-        state.outcome = _SUCCESS
-    else:
+    is_clean_exit = isinstance(error, SystemExit) and error.code in (None, 0)
+    is_read_lock = state.request.mode == pb.MODE_SHARED and not state.request.limit
+    if error is not None and not is_clean_exit:
         hold.set_outcome(False, error_type(error))
+    elif not is_read_lock:  # a reader's success would hide the failure of a job that writes under the same lock
+        state.outcome = _SUCCESS
 
 
 def _is_cancellation(error: BaseException) -> bool:

@@ -139,7 +139,7 @@ final class Acquisition {
 
     private Hold publish(HoldState state, Json grant) {
         state.publish(options);
-        return new Hold(session, state, grant);
+        return new Hold(session, state, grant, options.isReadLock());
     }
 
     /** Reports whether a grant may have ended already, or has too little time left without a renewal. */

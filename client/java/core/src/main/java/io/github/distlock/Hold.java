@@ -17,16 +17,18 @@ public final class Hold implements AutoCloseable {
     private final Session session;
     private final HoldState state;
     private final List<Json> locks;
+    private final boolean isReadLock;
     /** Updates run one at a time, because the retry of an earlier one could otherwise undo a later one. */
     private final Lock updating = new ReentrantLock(true);
     private long metadataRevision;
     private boolean releaseCalled;
     private boolean setOutcomeCalled;
 
-    Hold(Session session, HoldState state, Json grant) {
+    Hold(Session session, HoldState state, Json grant, boolean isReadLock) {
         this.session = session;
         this.state = state;
         this.locks = grant.objects("locks");
+        this.isReadLock = isReadLock;
     }
 
     /** Returns the names of the locks, in sorted order. */
@@ -155,17 +157,19 @@ public final class Hold implements AutoCloseable {
 
     /**
      * Makes the release report a success, or a failure with the exception's class but not its message. It reports neither after an
-     * interrupt, a cancellation, a recall or a loss. The last call counts, and {@link #setOutcome} takes precedence.
+     * interrupt, a cancellation, a recall or a loss, and no success for a shared lock that is not a semaphore. The last call counts, and
+     * {@link #setOutcome} takes precedence.
      *
      * @param failure what the work threw, or null if it returned
      */
     public void recordOutcome(@Nullable Throwable failure) {
         boolean wrapsCancellation = failure != null && isCancellation(failure.getCause());
         boolean canceled = Thread.currentThread().isInterrupted() || isCancellation(failure) || wrapsCancellation;
+        boolean isReaderSuccess = isReadLock && failure == null; // it would hide the failure of a job that writes under the same lock
         Map<String, Object> outcome = Map.of("succeeded", failure == null, "detail", failure == null ? "" : Arguments.detail(failure.getClass().getName()));
         synchronized (session) {
             if (!setOutcomeCalled) {
-                state.outcome = canceled || state.recall != null || state.reported != null ? null : outcome;
+                state.outcome = canceled || isReaderSuccess || state.recall != null || state.reported != null ? null : outcome;
             }
         }
     }

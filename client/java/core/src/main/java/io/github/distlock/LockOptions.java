@@ -99,6 +99,10 @@ public final class LockOptions {
         return new LockOptions(fields, ttl, maxWait, interruptOnLoss, onClose);
     }
 
+    boolean isReadLock() {
+        return "shared".equals(fields.get("mode")) && !fields.containsKey("limit");
+    }
+
     long waitNanos() {
         return maxWait == null || maxWait.compareTo(LONGEST_WAIT) > 0 ? LeaseClock.NEVER : maxWait.toNanos();
     }

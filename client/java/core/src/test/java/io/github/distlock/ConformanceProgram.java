@@ -146,10 +146,10 @@ final class ConformanceProgram implements AutoCloseable {
         String ending = command.getString("value");
         try {
             if (command.getString("do").equals("lead")) {
-                client.elect(name, LockOptions.defaults(), hold -> endJob(hold, ending));
+                client.elect(name, options(command), hold -> endJob(hold, ending));
                 return;
             }
-            try (Hold hold = client.acquire(name)) {
+            try (Hold hold = client.acquire(name, options(command))) {
                 hold.runJob(() -> endJob(hold, ending));
             }
         } catch (JobError | InterruptedException | ExecutionException e) {
@@ -205,6 +205,7 @@ final class ConformanceProgram implements AutoCloseable {
                 case "at_least" -> options.holdAtLeast(seconds(command, field));
                 case "at_most" -> options.holdAtMost(seconds(command, field));
                 case "lock_delay" -> options.lockDelay(seconds(command, field));
+                case "mode" -> command.getString(field).equals("shared") ? options.shared() : options;
                 case "limit" -> options.semaphore(command.getInt(field), command.getInt("permits", 1));
                 default -> options;
             };
