@@ -4,7 +4,7 @@ import type { Pass, PassHolder } from "./guards/pass.js";
 import type { Outcome, Recall } from "./info.js";
 import type { Grant } from "./messages.js";
 import type { ReleaseOptions } from "./options.js";
-import { outcomeOfError, outcomeOfReturn } from "./outcome.js";
+import { outcomeOfError, outcomeOfExit, outcomeOfReturn } from "./outcome.js";
 import { causedBy } from "./signal.js";
 import type { Tenure } from "./tenure.js";
 import * as validate from "./validate.js";
@@ -126,13 +126,13 @@ export class Lock implements PassHolder, AsyncDisposable {
     let result: T;
     try {
       this.check();
-      result = await this.#tenure.thread.work(this.#tenure.handle.id, () => work(signal, this));
+      result = await this.#tenure.thread.work(this.#tenure.handle.id, () => work(signal, this), (code) => this.#outcomeAtExit(code));
     } catch (error) {
       const loss = await this.#finish(outcomeOfError(error, cancel));
       if (loss && !causedBy(error, this.signal) && !this.isLoss(error)) loss.suppressed = error;
       throw loss ?? error;
     }
-    const loss = await this.#finish(outcomeOfReturn(cancel));
+    const loss = await this.#finish(outcomeOfReturn(signal, cancel));
     if (loss) throw loss;
     return result;
   }
@@ -147,6 +147,11 @@ export class Lock implements PassHolder, AsyncDisposable {
     this.#record(outcome);
     const ended = await this.#tenure.dispose().then(() => this.#tenure.ended, (error: unknown) => error);
     return ended instanceof LostError ? ended : undefined;
+  }
+
+  #outcomeAtExit(code: number): Outcome | undefined {
+    this.#record(outcomeOfExit(code));
+    return this.held ? this.#tenure.outcome : undefined;
   }
 
   /** Sets the outcome, unless the caller has set one or the lock was recalled. */

@@ -74,8 +74,11 @@ export interface Operations {
   call(args: { path: string; fields: object; once?: boolean }): unknown;
   /** Returns a stream's next items, and opens the stream if necessary. */
   next(args: { id: number; source: StreamSource }): unknown[];
-  /** Ends everything except the locks with the handle IDs in `keep`, which need another call. With `linger`, it takes its full timeout. */
-  close(args: { keep: number[]; linger: boolean }): void;
+  /**
+   * Ends everything except the locks with the handle IDs in `keep`, which need another call. With `linger`, it takes its full timeout.
+   * It first releases the locks in `outcomes`, by handle ID, because the end of their lease would report none.
+   */
+  close(args: { keep: number[]; linger: boolean; outcomes: Map<number, Outcome> }): void;
 }
 
 export type Request = { id: number; operation: keyof Operations; args: unknown } | { id: number; operation: "cancel" | "sync" };

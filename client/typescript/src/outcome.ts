@@ -5,9 +5,18 @@ import type { Outcome } from "./info.js";
 import { causedBy } from "./signal.js";
 import * as validate from "./validate.js";
 
-/** Returns the outcome of a function that returned. It may have swallowed a cancellation by the caller's signal. */
-export function outcomeOfReturn(cancel?: AbortSignal): Outcome | undefined {
-  return cancel?.aborted && !isNamed(cancel.reason, "TimeoutError") ? undefined : { succeeded: true, detail: "" };
+/** The exit codes by which a handler of SIGHUP, SIGINT or SIGTERM says that the process was asked to stop. */
+const STOP_CODES = [129, 130, 143];
+
+/** Returns the outcome of a function that returned. It may have swallowed an abort of its own signal or the caller's. */
+export function outcomeOfReturn(signal: AbortSignal, cancel?: AbortSignal): Outcome | undefined {
+  const limitedOnlyWait = isNamed(cancel?.reason, "TimeoutError") && !signal.aborted;
+  return cancel?.aborted && !limitedOnlyWait ? undefined : { succeeded: true, detail: "" };
+}
+
+/** Returns the outcome of a function that was still running when the process exited. */
+export function outcomeOfExit(code: number): Outcome | undefined {
+  return code === 0 || STOP_CODES.includes(code) ? undefined : { succeeded: false, detail: `exit ${code}` };
 }
 
 /** Returns the outcome of a function that threw. It omits the error's message, which may contain secrets. */

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from "node:worker_threads";
 import { now, shareClock, timestamp } from "./clock.js";
 import { closed, ClosedError, type DistlockError, UnavailableError, withLock } from "./errors.js";
-import type { Warning } from "./info.js";
+import type { Outcome, Warning } from "./info.js";
 import { type Config, fromPlain, type Message, type Notice, type Operations, type Request, toPlain, type WorkerData } from "./messages.js";
 
 /** How long an exiting process waits for a worker without a heartbeat. */
@@ -17,6 +17,9 @@ export interface Subscriber {
   stopped(error: DistlockError): void;
 }
 
+/** Returns what a running function's release reports if the process exits with this code. */
+type OutcomeAtExit = (code: number) => Outcome | undefined;
+
 type Reply = Extract<Message, { type: "reply" }>;
 
 /** The caller's side of a worker thread. The worker keeps the process alive only while a call or work is pending. */
@@ -24,12 +27,13 @@ export class Thread {
   static readonly #running = new Set<Thread>();
 
   /** Releases all locks. The event loop has ended at this point, but the workers still run. */
-  static readonly #onExit = (): void => {
+  static readonly #onExit = (code: number | string): void => {
     const threads = [...Thread.#running];
     for (const thread of threads) {
+      const outcomes = thread.#outcomesAtExit(Number(code)); // before the stop, which ends the locks
       if (!thread.stopped) thread.#stop(closed());
       thread.#kept.clear(); // no work runs after this
-      void thread.#releaseAllButKept();
+      void thread.#releaseAllButKept(false, outcomes);
     }
     const deadline = now() + EXIT_TIMEOUT;
     for (const thread of threads) thread.#blockUntilClosed(deadline);
@@ -48,7 +52,7 @@ export class Thread {
   /** Messages that flush has taken from the port but not yet dispatched, by their ID. */
   readonly #backlog = new Map<number, Message[]>();
   /** The handle IDs of the locks under which a function runs, and of those that close has kept for that reason. */
-  readonly #working = new Set<number>();
+  readonly #working = new Map<number, OutcomeAtExit>();
   readonly #kept = new Set<number>();
   #lastId = 0;
   #references = 0;
@@ -121,8 +125,8 @@ export class Thread {
   }
 
   /** Runs a function under the lock with a handle ID, which close does not release before the function has ended. */
-  async work<T>(id: number, run: () => T | PromiseLike<T>): Promise<T> {
-    this.#working.add(id);
+  async work<T>(id: number, run: () => T | PromiseLike<T>, outcomeAtExit: OutcomeAtExit): Promise<T> {
+    this.#working.set(id, outcomeAtExit);
     this.#updateReference();
     try {
       return await run();
@@ -145,7 +149,7 @@ export class Thread {
   /** Ends all locks and leases, then releases them and ends the worker as soon as their work allows. An abort listener may call it again. */
   close(): Promise<void> {
     if (this.stopped && !(this.stopped instanceof ClosedError)) return Promise.resolve();
-    for (const id of this.#working) if (this.subscribers.has(id)) this.#kept.add(id);
+    for (const id of this.#working.keys()) if (this.subscribers.has(id)) this.#kept.add(id);
     this.#stop(closed());
     return (this.#closing ??= this.#releaseAllButKept(this.#kept.size > 0));
   }
@@ -156,10 +160,19 @@ export class Thread {
     await this.close();
   }
 
+  #outcomesAtExit(code: number): Map<number, Outcome> {
+    const outcomes = new Map<number, Outcome>();
+    for (const [id, outcomeAtExit] of this.#working) {
+      const outcome = outcomeAtExit(code);
+      if (outcome) outcomes.set(id, outcome);
+    }
+    return outcomes;
+  }
+
   /** Ends the worker too if no lock is kept. With `linger`, it waits up to two seconds for a later call to do that. */
-  async #releaseAllButKept(linger = false): Promise<void> {
+  async #releaseAllButKept(linger = false, outcomes = new Map<number, Outcome>()): Promise<void> {
     const keep = [...this.#kept];
-    await this.call("close", { keep, linger }).catch(() => undefined);
+    await this.call("close", { keep, linger, outcomes }).catch(() => undefined);
     if (keep.length > 0) return;
     const alive = setInterval(() => undefined, IDLE_CHECK_INTERVAL); // on Bun 1.2 and 1.3, the process would exit with the worker
     await this.keepAlive(this.#worker.terminate());

@@ -123,8 +123,10 @@ export class Core {
   };
 
   /** The caller must have aborted all other calls. */
-  readonly close: Handlers["close"] = async ({ keep, linger }) => {
+  readonly close: Handlers["close"] = async ({ keep, linger, outcomes }, call) => {
     const { leases, cleanup } = this.#context;
+    const releases = [...outcomes].map(([id, outcome]) => this.release({ id, outcome, timeout: CLOSE_TIMEOUT }, call));
+    if (releases.length > 0) await Promise.allSettled(releases);
     for (const discard of this.#unclaimed.values()) discard();
     this.#unclaimed.clear();
     const kept = this.#keepOnly(keep);

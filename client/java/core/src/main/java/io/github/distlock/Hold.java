@@ -23,6 +23,7 @@ public final class Hold implements AutoCloseable {
     private long metadataRevision;
     private boolean releaseCalled;
     private boolean setOutcomeCalled;
+    private int runningJobs;
 
     Hold(Session session, HoldState state, Json grant, boolean isReadLock) {
         this.session = session;
@@ -146,13 +147,28 @@ public final class Hold implements AutoCloseable {
 
     /** Runs a job on this thread, and passes its result to {@link #recordOutcome}. It rethrows what the job throws, and does not release the lock. */
     public <E extends Throwable> void runJob(Job<E> job) throws E {
+        synchronized (session) {
+            runningJobs++;
+            if (!setOutcomeCalled) {
+                state.outcome = null; // if this job exits the JVM, a shutdown hook must not report an earlier success
+            }
+        }
         try {
             job.run();
         } catch (Throwable failure) {
-            recordOutcome(failure);
+            endJob(failure);
             throw failure;
         }
-        recordOutcome(null);
+        endJob(null);
+    }
+
+    private void endJob(@Nullable Throwable failure) {
+        synchronized (session) {
+            runningJobs--;
+            if (runningJobs == 0 || failure != null) { // the success of one step is not the job's
+                recordOutcome(failure);
+            }
+        }
     }
 
     /**
