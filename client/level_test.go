@@ -79,7 +79,7 @@ func example(t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	for _, m := range []proto.Message{
 		&pb.AbandonRequest{}, &pb.AcquireRequest{}, &pb.ExplainRequest{}, &pb.HealthRequest{}, &pb.HistoryRequest{}, &pb.KeepAliveRequest{},
 		&pb.ForceReleaseRequest{}, &pb.ListRequest{}, &pb.RecallRequest{}, &pb.ReleaseRequest{}, &pb.SetMetadataRequest{}, &pb.WhoAmIRequest{},
-		&pb.RevokeRequest{}, &pb.ListLeasesRequest{},
+		&pb.RevokeRequest{}, &pb.ListLeasesRequest{}, &pb.ExpectationsRequest{},
 	} {
 		if m.ProtoReflect().Descriptor() == d {
 			return m

@@ -52,6 +52,7 @@ NEWER: Dict[str, Need] = {
     "RevokeRequest.reason": Need(),  # the revocation takes effect without it
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
+    "ExpectationsRequest": Need(),  # UNIMPLEMENTED
     "ExplainRequest": Need(),  # UNIMPLEMENTED
     "HealthRequest": Need(),  # UNIMPLEMENTED
     "HistoryRequest": Need(),  # UNIMPLEMENTED
