@@ -8,9 +8,10 @@ import { aborted, connect, event, packageDir, run, serve } from "./helpers.mjs";
 
 const server = await serve(file);
 const other = connect(file, server.url);
+const { revision } = await other.get("any");
 
 async function outcomeOf(name: string): Promise<Outcome | undefined> {
-  return (await event(other, name, "ended", 0)).outcome ?? undefined;
+  return (await event(other, name, "ended", revision)).outcome ?? undefined;
 }
 
 for (const [name, ending, code, detail] of [

@@ -55,6 +55,17 @@ class SetOutcomeTest {
     }
 
     @Test
+    void releaseDuringAJobReportsNoEarlierSuccess() throws Exception {
+        Hold hold = client.acquire("unfinished", LONG);
+        hold.runJob(() -> {});
+        hold.runJob(() -> {
+            hold.runJob(() -> {});
+            hold.release(Duration.ofHours(1)); // as a shutdown hook does after System.exit
+        });
+        assertFalse(proxy.bodies("release").get(0).contains("outcome"), proxy.bodies("release").get(0));
+    }
+
+    @Test
     void olderServerGetsTheReleaseWithoutIt() throws Exception {
         Hold hold = client.acquire("older", LONG);
         hold.setOutcome(true, "");
