@@ -310,8 +310,12 @@ func (c *Client) waitForHolderChange(ctx context.Context, refusal *Error, seen f
 		timer := time.AfterFunc(*within, cancel)
 		defer func() { timedOut = !timer.Stop() }()
 	}
+	if c.isDenied(ctx, refusal.Name, "read", "watch") {
+		sleep(ctx, time.Second)
+		return seen, false
+	}
 	for h, err := range c.Observe(ctx, refusal.Name) {
-		if err != nil { // the client may not be allowed to read the lock
+		if err != nil {
 			sleep(ctx, time.Second)
 			break
 		}

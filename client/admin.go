@@ -267,10 +267,21 @@ func healthOf(r *pb.HealthResponse) Health {
 // responding server's policy.
 func (a Admin) WhoAmI(ctx context.Context) (Identity, error) {
 	r, err := invoke(ctx, &a.c.conns, (*connection).admin, pb.ClusterServiceClient.WhoAmI, &pb.WhoAmIRequest{})
+	return identity(r), err
+}
+
+func identity(r *pb.WhoAmIResponse) Identity {
 	allowed := mapSlice(r.GetAllowed(), func(p *pb.Allowed) Allowed {
 		return Allowed{Verb: p.GetVerb(), Name: p.GetName(), Prefix: p.GetPrefix()}
 	})
-	return Identity{Principal: r.GetPrincipal(), Allowed: allowed, Issuer: r.GetIssuer(), TokenExpiresAt: timeOf(r.GetTokenExpiresAt())}, err
+	return Identity{Principal: r.GetPrincipal(), Allowed: allowed, Issuer: r.GetIssuer(), TokenExpiresAt: timeOf(r.GetTokenExpiresAt())}
+}
+
+// isDenied reports whether the policy is known to deny one of the verbs on a lock. The client checks
+// that before a read that it can do without, because the server audits every denied request.
+func (c *Client) isDenied(ctx context.Context, name string, verbs ...string) bool {
+	me, err := c.Admin().WhoAmI(ctx)
+	return err == nil && slices.ContainsFunc(verbs, func(verb string) bool { return !me.May(verb, name) })
 }
 
 // AddMember adds a node that is waiting to join the cluster as a learner, or records the

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"encoding/binary"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -275,6 +276,17 @@ type Identity struct {
 	Allowed        []Allowed
 	Issuer         string    // the iss claim, if the client presented a JWT
 	TokenExpiresAt time.Time // when the server stops accepting the client's bearer token; zero for never
+}
+
+// May reports whether the identity has a policy verb, such as "read", on the named lock.
+func (i Identity) May(verb, name string) bool {
+	for _, a := range i.Allowed {
+		matches := a.Name == name || (a.Prefix && strings.HasPrefix(name, a.Name))
+		if a.Verb == verb && matches {
+			return true
+		}
+	}
+	return false
 }
 
 // Allowed is one permission: a policy verb and the locks that it applies to.

@@ -128,6 +128,9 @@ func (c *Client) replaceOnce(ctx context.Context, w *wait, names []string, owner
 // holders, it returns the single token 0, which means all holders. succeeded reports
 // whether one of the holders has replaced owner.
 func (c *Client) holdersToRecall(ctx context.Context, name, owner string, id uint64) (tokens []fence.Token, succeeded bool, err error) {
+	if c.isDenied(ctx, name, "read") {
+		return []fence.Token{0}, false, nil
+	}
 	k, err := c.Get(ctx, name)
 	if k.MinHoldRemaining > 0 {
 		return nil, false, closedError{k.MinHoldRemaining}
@@ -169,7 +172,11 @@ func (a *acquisition) recordReplaced(ctx context.Context, conn *connection) erro
 	ctx, cancel := context.WithTimeout(ctx, a.c.conns.attemptTimeout())
 	defer cancel()
 	var owners []string
+	me, _ := conn.admin().WhoAmI(ctx, &pb.WhoAmIRequest{}) // if it fails, Get finds out why
 	for _, name := range a.req.GetNames() {
+		if me != nil && !identity(me).May("read", name) {
+			continue
+		}
 		resp, err := conn.locks().Get(ctx, &pb.GetRequest{Name: name})
 		if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 			return err

@@ -42,6 +42,8 @@ type runner struct {
 	authError atomic.Pointer[client.Error] // the server's most recent authentication error
 	settled   bool                         // a release was attempted, or the lock is left to expire
 
+	identity atomic.Pointer[client.Identity] // nil until readLock has fetched it
+
 	hasMinHold   bool        // the server enforces --hold-at-least
 	isWaitingOut atomic.Bool // the lock is released, so an outage no longer matters
 

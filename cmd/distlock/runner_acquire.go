@@ -78,6 +78,25 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 	}
 }
 
+// readLock is like Client.Get, but returns ErrDenied without a request if the policy does not allow
+// the read. A run needs only the verb acquire, and the server audits every denied request.
+func (r *runner) readLock(ctx context.Context, c *client.Client, name string) (client.LockInfo, error) {
+	if r.identity.Load() == nil {
+		me, err := c.Admin().WhoAmI(ctx)
+		switch {
+		case errors.Is(err, client.ErrUnavailable):
+			return client.LockInfo{}, err
+		case err != nil: // such as a server that predates WhoAmI
+			return c.Get(ctx, name)
+		}
+		r.identity.Store(&me)
+	}
+	if !r.identity.Load().May("read", name) {
+		return client.LockInfo{}, client.ErrDenied
+	}
+	return c.Get(ctx, name)
+}
+
 // checkSelfDeadlock fails if an enclosing run holds one of the requested locks, because that run
 // will not release it until this command exits.
 func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error {
@@ -86,7 +105,7 @@ func (r *runner) checkSelfDeadlock(ctx context.Context, c *client.Client) error 
 		if !slices.Contains(r.names, name) {
 			continue
 		}
-		k, err := c.Get(ctx, name)
+		k, err := r.readLock(ctx, c, name)
 		if err != nil {
 			return nil // the acquisition will report the error
 		}
@@ -126,7 +145,7 @@ func (r *runner) describeBlocker(ctx context.Context, c *client.Client, onlyReca
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for _, name := range r.names {
-		k, err := c.Get(ctx, name)
+		k, err := r.readLock(ctx, c, name)
 		if errors.Is(err, client.ErrDenied) {
 			return output.QuoteNames(r.names) + "; you are not authorized to see the holder", nil
 		}

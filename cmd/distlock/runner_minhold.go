@@ -129,7 +129,7 @@ func (r *runner) waitWhileClosed(c *client.Client, lock *client.Lock, granted ti
 	ctx, stop := context.WithTimeout(context.Background(), left)
 	defer stop()
 	go func() {
-		if awaitOpening(ctx, c, lock.Name()) {
+		if r.awaitOpening(ctx, c, lock.Name()) {
 			stop()
 		}
 	}()
@@ -148,7 +148,7 @@ func (r *runner) waitWhileClosed(c *client.Client, lock *client.Lock, granted ti
 }
 
 // awaitOpening reports whether a lock has opened. It gives up when ctx is done, or if it may not read the lock.
-func awaitOpening(ctx context.Context, c *client.Client, name string) bool {
+func (r *runner) awaitOpening(ctx context.Context, c *client.Client, name string) bool {
 	ticker := time.NewTicker(openingPoll)
 	defer ticker.Stop()
 	for {
@@ -157,7 +157,7 @@ func awaitOpening(ctx context.Context, c *client.Client, name string) bool {
 			return false
 		case <-ticker.C:
 		}
-		k, err := c.Get(ctx, name)
+		k, err := r.readLock(ctx, c, name)
 		if errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrUnauthenticated) {
 			return false
 		}

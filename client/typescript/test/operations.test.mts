@@ -108,6 +108,21 @@ test("a replacement that may not recall fails, and leaves the queue", async (t) 
   await event(client, "a", "abandoned", revision);
 });
 
+test("a replacement makes no read that the policy denies", async (t) => {
+  const policy = join(tempDir(), "policy.yaml");
+  const roles = { worker: { rules: [{ prefix: "", allow: ["acquire"] }] } };
+  writeFileSync(policy, JSON.stringify({ roles, bindings: [{ role: "worker", principals: ["anonymous"] }] }), { mode: 0o600 });
+  const { url } = await serve(t, "--policy", policy);
+  const client = connect(t, url);
+  const old = await client.acquire("a");
+  old.recalled.addEventListener("abort", () => void old.release());
+  await client.acquire("a", { replace: { within: "1m" } });
+  const denials = async (): Promise<string> => /reason="PERMISSION_DENIED"\} (\d+)/.exec(await (await fetch(`${url}/metrics`)).text())?.[1] ?? "0";
+  assert.equal(await denials(), "0");
+  await assert.rejects(client.get("a"), { name: "DeniedError" });
+  assert.equal(await denials(), "1");
+});
+
 test("waitForLimit waits until the holders with a different limit have left", async (t) => {
   const client = as(t, "ann");
   for (const [name, source] of [["implicit", client], ["explicit", await client.lease()]] as const) {

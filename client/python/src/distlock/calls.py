@@ -31,6 +31,7 @@ METHODS: Dict[type, Tuple[str, Any]] = {
     pb.GrantRequest: ("/distlock.v1.LeaseService/Grant", pb.GrantResponse),
     pb.KeepAliveRequest: ("/distlock.v1.LeaseService/KeepAlive", pb.KeepAliveResponse),
     pb.StatusRequest: ("/distlock.v1.ClusterService/Status", pb.StatusResponse),
+    pb.WhoAmIRequest: ("/distlock.v1.ClusterService/WhoAmI", pb.WhoAmIResponse),
     pb.RevokeRequest: ("/distlock.v1.LeaseService/Revoke", pb.RevokeResponse),
 }
 
@@ -50,7 +51,8 @@ def is_cluster_specific(request: Any) -> bool:
         return request.token != 0
     if isinstance(request, pb.RecallRequest):
         return request.token != 0 or request.to_lease_id != 0
-    return not isinstance(request, (pb.GrantRequest, pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.HistoryRequest, pb.StatusRequest))
+    reads = (pb.CheckTokenRequest, pb.GetRequest, pb.ListRequest, pb.WatchRequest, pb.HistoryRequest, pb.StatusRequest, pb.WhoAmIRequest)
+    return not isinstance(request, (pb.GrantRequest, *reads))
 
 
 class Cluster:

@@ -27,11 +27,8 @@ async def record_replaced(core: Core, request: pb.AcquireRequest, deadline: floa
     request.metadata.pop(REPLACED, "")  # left over from an earlier acquisition
     owners: List[str] = []
     for name in request.names:
-        try:
-            holders = (await core.call(pb.GetRequest(name=name), deadline - now())).lock.holders
-        except DeniedError:
-            continue
-        for holder in holders:
+        lock = await _read_lock(core, name, deadline)
+        for holder in lock.holders if lock else ():
             owners += [owner for owner in (holder.owner, *replaced(holder)) if owner not in ("", request.owner, *owners) and ", " not in owner]
     add_replaced(request.metadata, ", ".join(owners[:MAX_REPLACED]))
 
@@ -59,7 +56,7 @@ async def recall_holders(core: Core, attempts: Attempts, replace: Replace) -> No
 
 async def _recall_if_open(core: Core, request: pb.AcquireRequest, replace: Replace, lease_id: int) -> bool:
     """Recalls the holders for a queued request. If a lock is closed, it recalls none and returns False."""
-    locks = {name: await _read_lock(core, name) for name in request.names}
+    locks = {name: await _read_lock(core, name, now() + core.timeout) for name in request.names}
     if any(lock and seconds(lock.min_hold_remaining) > 0 for lock in locks.values()):
         return False
     others = {name: _other_holders(lock, lease_id) for name, lock in locks.items()}
@@ -72,12 +69,26 @@ async def _recall_if_open(core: Core, request: pb.AcquireRequest, replace: Repla
     return True
 
 
-async def _read_lock(core: Core, name: str) -> Optional[pb.Lock]:
+async def _read_lock(core: Core, name: str, deadline: float) -> Optional[pb.Lock]:
     """Returns None if the policy does not allow the read."""
+    if not await _may_read(core, name, deadline):
+        return None
     try:
-        return await core.get(name)
+        lock: pb.Lock = (await core.call(pb.GetRequest(name=name), deadline - now())).lock
+        return lock
     except DeniedError:
         return None
+
+
+async def _may_read(core: Core, name: str, deadline: float) -> bool:
+    """Avoids a denied request, which the server would audit."""
+    try:
+        allowed = (await core.call(pb.WhoAmIRequest(), deadline - now())).allowed
+    except DistlockError as e:
+        if is_definite(e):  # such as a server that predates WhoAmI
+            return True
+        raise
+    return any(rule.verb == "read" and (name.startswith(rule.name) if rule.prefix else name == rule.name) for rule in allowed)
 
 
 def _other_holders(lock: Optional[pb.Lock], lease_id: int) -> Tuple[List[int], List[pb.Holder]]:

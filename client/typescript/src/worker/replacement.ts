@@ -8,7 +8,7 @@ import type { Holder, LockInfo } from "../info.js";
 import type { AcquireArgs } from "../messages.js";
 import type { Context } from "./context.js";
 import { isDefinite } from "./failure.js";
-import type { RetryOptions } from "./servers.js";
+import type { RetryOptions, Servers } from "./servers.js";
 
 const MAX_REPLACED = 8;
 const MAX_METADATA = 4096;
@@ -76,10 +76,23 @@ async function recallIfQueued(context: Context, { fields, replace }: AcquireArgs
 
 /** Returns undefined if the policy does not allow the read. */
 async function readLock({ servers }: Context, name: string, options: RetryOptions): Promise<LockInfo | undefined> {
+  if (!(await mayRead(servers, name, options))) return undefined;
   try {
     return (await servers.call<{ lock: LockInfo }>("locks/get", () => ({ name }), options)).body.lock;
   } catch (error) {
     if (error instanceof DeniedError) return undefined;
+    throw error;
+  }
+}
+
+/** Avoids a denied request, which the server would audit. */
+async function mayRead(servers: Servers, name: string, options: RetryOptions): Promise<boolean> {
+  type Identity = { allowed: { verb: string; name: string; prefix: boolean }[] };
+  try {
+    const { body } = await servers.call<Identity>("cluster/who-am-i", () => ({}), options);
+    return body.allowed.some((rule) => rule.verb === "read" && (rule.prefix ? name.startsWith(rule.name) : name === rule.name));
+  } catch (error) {
+    if (isDefinite(error)) return true; // such as an older server, or a proxy that does not route the call
     throw error;
   }
 }
