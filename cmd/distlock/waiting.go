@@ -25,6 +25,7 @@ type waitStatus struct {
 	request *acquireFlags
 	began   time.Time
 	shown   bool
+	me      *client.Identity // nil until a server has reported it
 }
 
 // acquireWithStatus calls AcquireAll, with a status line on a terminal. It erases the line before
@@ -75,7 +76,15 @@ func (s *waitStatus) update(ctx context.Context) {
 func (s *waitStatus) describe(ctx context.Context) (format string, names []string) {
 	ctx, cancel := context.WithTimeout(ctx, searchTime)
 	defer cancel()
+	if s.me == nil {
+		if me, err := s.c.Admin().WhoAmI(ctx); err == nil {
+			s.me = &me
+		}
+	}
 	for _, name := range s.names {
+		if s.me != nil && !s.me.May("read", name) { // the server would audit each denial
+			continue
+		}
 		k, err := s.c.Get(ctx, name)
 		if errors.Is(err, client.ErrDenied) {
 			continue
