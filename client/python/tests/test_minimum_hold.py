@@ -172,7 +172,7 @@ def test_report_is_retried_while_closed(at_least: int, elapsed: int, attempts: i
 def test_replace_recalls_only_when_the_lock_opens(client: distlock.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     lock, recalled = pb.Lock(holders=[pb.Holder(token=5, lease_id=1)], holder_count=1), []
 
-    async def get(name: str) -> pb.Lock:
+    async def get(name: str, timeout: float) -> pb.Lock:
         return lock if name == "b" else pb.Lock(holders=[pb.Holder(token=4, lease_id=1)], holder_count=1)
 
     async def recall(name: str, token: int, *_: object) -> None:

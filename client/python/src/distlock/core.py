@@ -132,9 +132,9 @@ class Core:
         finally:
             self.servers.unrepeatable -= once
 
-    async def get(self, name: str) -> pb.Lock:
+    async def get(self, name: str, timeout: Optional[float] = None) -> pb.Lock:
         """Returns a lock with its holders and waiters."""
-        lock: pb.Lock = (await self.call(pb.GetRequest(name=name))).lock
+        lock: pb.Lock = (await self.call(pb.GetRequest(name=name), timeout)).lock
         return lock
 
     async def list(self, prefix: str, owner: str, principal: str) -> AsyncIterator[Sequence[pb.Lock]]:

@@ -74,8 +74,7 @@ async def _read_lock(core: Core, name: str, deadline: float) -> Optional[pb.Lock
     if not await _may_read(core, name, deadline):
         return None
     try:
-        lock: pb.Lock = (await core.call(pb.GetRequest(name=name), deadline - now())).lock
-        return lock
+        return await core.get(name, deadline - now())
     except DeniedError:
         return None
 
