@@ -62,7 +62,8 @@ groups:
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocksettingsdiffer
 
       - alert: DistlockLeaderChanges
-        expr: quantile by (job) (0.5, delta(distlock_term[15m])) > 4 # the median, because a new member starts at term 0
+        # The median, because a new member starts at term 0. The threshold means five elections, because delta() extrapolates.
+        expr: quantile by (job) (0.5, delta(distlock_term[15m])) > 4.5
         labels: {severity: ticket}
         annotations:
           summary: The leader of {{ $labels.job }} changes often

@@ -218,7 +218,9 @@ func TestDiagnose(t *testing.T) {
 			r.Servers[1].Health.DiskTrouble = "the disk is not writable: input/output error"
 			r.Members[1].Healthy, r.Members[1].AppliedIndex = false, 10
 		}, []string{"wrong n2 disk the disk is not writable"}},
-		"a history with missing events":     {func(r *Report) { r.Servers[0].Status.History = &client.HistoryStatus{} }, []string{"hint n1 history not being recorded"}},
+		"a history with missing events": {func(r *Report) {
+			r.Servers[0].Status.History = &client.HistoryStatus{}
+		}, []string{"hint n1 history not being recorded"}},
 		"a slow disk":                       {func(r *Report) { r.Servers[0].Health.Disk.SyncP99 = 234567 * time.Microsecond }, []string{"hint n1 fsync 230ms"}},
 		"too few syncs to call a disk slow": {func(r *Report) { r.Servers[0].Health.Disk.SyncP99, r.Servers[0].Health.Disk.Syncs = time.Second, 20 }, nil},
 		"many leases":                       {func(r *Report) { r.Servers[0].Health.Usage[0].Used = 80 }, []string{"hint n1 limits 80 of at most 100 leases"}},

@@ -237,7 +237,9 @@ func (s *session) run(ctx context.Context, r *request) {
 // acquireLocks tries the locks once, and then queues for them if a call is willing to wait. The
 // first attempt fails if the server is unreachable, whereas a queued request would retry forever.
 func (s *session) acquireLocks(ctx context.Context, r *request) (*client.Lock, error) {
-	opts := []client.AcquireOption{client.TTL(s.TTL), client.Owner(s.Owner), client.Actor(s.currentActor()), client.Metadata(map[string]string{reasonKey: r.reason})}
+	opts := []client.AcquireOption{
+		client.TTL(s.TTL), client.Owner(s.Owner), client.Actor(s.currentActor()), client.Metadata(map[string]string{reasonKey: r.reason}),
+	}
 	for {
 		lock, err := s.client.AcquireAll(ctx, r.names, append(opts, client.Wait(0))...)
 		refusal, ok := errors.AsType[*client.Error](err)

@@ -203,7 +203,8 @@ func (q inquiry) explainNoSuccess(since int64) (cause, event string) {
 	case hasEnded:
 		return q.describeLast()
 	}
-	return CauseNotRun, "no run has held the lock exclusively since then, so check the job's schedule, credentials and lock name"
+	return CauseNotRun, "no run has held the lock exclusively since then, so check the job's schedule, credentials and lock name, " +
+		"and whether another client blocks it"
 }
 
 // describeLast says how the last run ended, unless it succeeded.
@@ -237,7 +238,8 @@ func (q inquiry) checkVacancy() (cause, reason string) {
 		cause = CauseVacant
 	}
 	if isRepeated(r.Crashes, q.now) { // this cause stays the same while the holders come and go
-		return CauseCrashing, fmt.Sprintf("its holder has crashed or failed at least three times within an hour, most recently %s ago; %s", q.ago(r.Crashes[0]), reason)
+		return CauseCrashing, fmt.Sprintf("its holder has crashed or failed at least three times within an hour, most recently %s ago; %s",
+			q.ago(r.Crashes[0]), reason)
 	}
 	return cause, reason
 }
@@ -246,6 +248,7 @@ func (q inquiry) checkRefusals() (cause, reason string) {
 	if q.RefusedAtMost == nil {
 		return "", ""
 	}
+	exceeds := func(refused, all uint64) bool { return 100*float64(refused) > *q.RefusedAtMost*float64(all) }
 	current := q.now.UnixNano() / int64(time.Minute)
 	var refused, all uint64
 	bad := 0
@@ -255,7 +258,7 @@ func (q inquiry) checkRefusals() (cause, reason string) {
 			continue
 		}
 		refused, all = refused+m.Refused, all+m.Refused+m.Granted
-		if isComplete := minutesAgo > 0; isComplete && 100*float64(m.Refused) > *q.RefusedAtMost*float64(m.Refused+m.Granted) {
+		if isComplete := minutesAgo > 0; isComplete && exceeds(m.Refused, m.Refused+m.Granted) {
 			bad++
 		}
 	}
@@ -263,13 +266,13 @@ func (q inquiry) checkRefusals() (cause, reason string) {
 		return "", "it has had no requests in the last five minutes"
 	}
 	reason = fmt.Sprintf("%d of its %d recent requests (%.3g%%) were refused or timed out", refused, all, 100*float64(refused)/float64(all))
-	if bad > 0 {
-		reason += fmt.Sprintf(", and %d of the last five minutes were above the limit", bad)
+	switch {
+	case bad >= badMinutes:
+		return CauseRefused, reason + fmt.Sprintf(", and %d of the last five minutes were above the limit", bad)
+	case bad > 0, exceeds(refused, all):
+		reason += fmt.Sprintf(", but only %d of the last five whole minutes were above the limit, and it takes %d", bad, badMinutes)
 	}
-	if bad >= badMinutes {
-		cause = CauseRefused
-	}
-	return cause, reason
+	return "", reason
 }
 
 func age(stamp int64, now time.Time) time.Duration { return max(now.Sub(time.Unix(0, stamp)), 0) }

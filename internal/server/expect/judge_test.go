@@ -237,7 +237,7 @@ func TestRefusedRequests(t *testing.T) {
 				s.want("", "11 of its 331 recent requests (3.32%)")
 				serve(s, 50, wait, always) // a burst that touches two minutes
 				serve(s, 160, wait, never)
-				s.want("", "2 of the last five minutes")
+				s.want("", "only 2 of the last five whole minutes")
 				time.Sleep(6 * time.Minute)
 				s.want("", "no requests")
 				serve(s, 179, wait, always)

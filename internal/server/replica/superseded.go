@@ -205,8 +205,9 @@ func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
 	if s.Rebuilt {
 		return permanentErrorf("data directory %s belongs to cluster %s, but %w, which has replaced it through a recovery or restore: "+
-			"this member must not grant the same locks, so it will not start again; if that cluster is only a test copy, see \"If the old cluster comes back\" in the manual; "+
-			"otherwise, %s", d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
+			"this member must not grant the same locks, so it will not start again; "+
+			"if that cluster is only a test copy, see \"If the old cluster comes back\" in the manual; otherwise, %s",
+			d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
 	}
 	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
 		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
