@@ -215,7 +215,7 @@ type PrincipalOption string
 func (s PrincipalOption) list(o *listOptions) { o.principal = string(s) }
 
 // Principal selects the locks that an authenticated principal, such as "cert:billing",
-// holds or waits for. Combined with Owner, the same holder or waiter must match both.
+// holds, waits for or keeps closed. Combined with Owner, the same holder or waiter must match both.
 func Principal(principal string) PrincipalOption { return PrincipalOption(principal) }
 
 type readOptions struct{ stale bool }

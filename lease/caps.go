@@ -12,13 +12,13 @@ import (
 // CapReached describes a principal that is at one of its caps, or was refused for it in the last minute.
 type CapReached struct {
 	Principal  string
-	Of         string // "leases" or "waiters"
+	Of         string // "leases", "locks" or "waiters"
 	Used, Most int
 	Owners     []OwnerUsage // those that use the most
 	Refused    uint64       // see Refusals
 }
 
-// OwnerUsage is an owner's part of a principal's leases or waiters.
+// OwnerUsage is an owner's part of a principal's usage.
 type OwnerUsage struct {
 	Owner string
 	Used  int
@@ -31,13 +31,20 @@ const (
 
 type capKey struct{ principal, of string }
 
+// byCap returns caps or their usage by the names that refusals use.
+func byCap(c machine.Caps) map[string]int {
+	return map[string]int{"leases": int(c.Leases), "locks": int(c.Locks), "waiters": int(c.Waiters)}
+}
+
 // CapsReached returns some of the principals that are at a cap, those with the most refusals first.
 // Finding their owners takes a scan, so among very many leases those can be out of date for a while.
 func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list []CapReached) {
 	used := make(map[capKey]int)
 	m.store.Read(func(s *machine.Machine) {
-		s.EachPrincipal(func(principal string, leases, waiters int) {
-			used[capKey{principal, "leases"}], used[capKey{principal, "waiters"}] = leases, waiters
+		s.EachPrincipal(func(principal string, usage machine.Usage) {
+			for of, n := range byCap(usage) {
+				used[capKey{principal, of}] = n
+			}
 		})
 	})
 	refused := make(map[capKey]Refusals)
@@ -49,11 +56,7 @@ func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list 
 		}
 	}
 	for key, n := range used {
-		caps := capsOf(key.principal)
-		most := int(caps.Leases)
-		if key.of == "waiters" {
-			most = int(caps.Waiters)
-		}
+		most := byCap(capsOf(key.principal))[key.of]
 		hasCap := most > 0 && key.principal != ""
 		if hasCap && (n >= most || refused[key].LastMinute > 0) {
 			list = append(list, CapReached{Principal: key.principal, Of: key.of, Used: n, Most: most, Refused: refused[key].Count})
@@ -90,13 +93,15 @@ func scanOwners(view *machine.View, caps []CapReached) map[capKey][]OwnerUsage {
 	for _, c := range caps {
 		used[capKey{c.Principal, c.Of}] = make(map[string]int)
 	}
-	view.EachUsage(func(principal, owner string, waiters int) {
-		if byOwner := used[capKey{principal, "leases"}]; byOwner != nil {
-			byOwner[owner]++
+	view.EachUsage(func(principal, owner string, usage machine.Usage) {
+		add := func(of string, n uint32) {
+			if byOwner := used[capKey{principal, of}]; byOwner != nil && n > 0 {
+				byOwner[owner] += int(n)
+			}
 		}
-		if byOwner := used[capKey{principal, "waiters"}]; byOwner != nil && waiters > 0 {
-			byOwner[owner] += waiters
-		}
+		add("leases", usage.Leases)
+		add("locks", usage.Locks)
+		add("waiters", usage.Waiters)
 	})
 	top := make(map[capKey][]OwnerUsage)
 	for key, byOwner := range used {

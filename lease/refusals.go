@@ -29,7 +29,7 @@ type RefusedRequest struct {
 	Name             string // "" for a request for a lease
 	Owner, Principal string
 	Reason           string // as in the API
-	Cap              string // "leases" or "waiters" if the principal was at that cap
+	Cap              string // "leases", "locks" or "waiters" if the principal was at that cap
 }
 
 // ReasonWaitTimeout is the reason for a *WaitTimeoutError.

@@ -186,7 +186,7 @@ func (c *caller) mayAdminister() error { return c.rights.Check(auth.Admin, "") }
 // caps returns the caps that the state machine enforces.
 func (c *caller) caps() machine.Caps {
 	caps := c.rights.Caps()
-	return machine.Caps{Leases: uint32(caps.MaxLeases), Waiters: uint32(caps.MaxWaiters)}
+	return machine.Caps{Leases: uint32(caps.MaxLeases), Locks: uint32(caps.MaxLocks), Waiters: uint32(caps.MaxWaiters)}
 }
 
 func (c *caller) checkDurations(ttl, delay, atLeast time.Duration) error {

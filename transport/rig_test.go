@@ -78,6 +78,8 @@ func (v *view) Select(_ lease.LockFilter, from string, limit int) (list []lease.
 	return list, last, more
 }
 
+func (v *view) ClosingGrant(string) *machine.Grant { return nil }
+
 func (v *view) EachParty(name string, fn func(machine.Party) bool) { v.m.parties(name, fn) }
 
 func (v *view) Confirm(context.Context, []lease.LeaseInfo) error { return v.err }

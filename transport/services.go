@@ -214,19 +214,29 @@ type partyFilter struct {
 	scanned          int // holders and waiters examined so far
 }
 
-// matches reports whether a matching client holds or is waiting for the lock.
+// matches reports whether a matching client holds or is waiting for the lock. A principal also matches the locks
+// that it keeps closed, because they count toward its cap.
 func (w *partyFilter) matches(ctx context.Context, view lease.View, name string) (found bool) {
 	if w.owner == "" && w.principal == "" {
 		return true
+	}
+	if w.principal != "" {
+		if g := view.ClosingGrant(name); g != nil && w.selects(g.Owner, g.Principal) {
+			return true
+		}
 	}
 	view.EachParty(name, func(p machine.Party) bool {
 		if w.scanned++; w.scanned%scanChunk == 0 {
 			yieldToOthers(ctx)
 		}
-		found = (w.owner == "" || w.owner == p.Owner) && (w.principal == "" || w.principal == p.Principal)
+		found = w.selects(p.Owner, p.Principal)
 		return !found
 	})
 	return found
+}
+
+func (w *partyFilter) selects(owner, principal string) bool {
+	return (w.owner == "" || w.owner == owner) && (w.principal == "" || w.principal == principal)
 }
 
 // yieldToOthers lets other requests run between chunks of a large listing.

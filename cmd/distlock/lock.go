@@ -166,7 +166,7 @@ func lsCommand() *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&owner, "owner", "", "list only locks that this owner holds or waits for")
-	cmd.Flags().StringVar(&principal, "principal", "", "list only locks that this principal, such as cert:billing, holds or waits for")
+	cmd.Flags().StringVar(&principal, "principal", "", "list only locks that this principal, such as cert:billing, holds, waits for or keeps closed")
 	cmd.Flags().StringVar(&mode, "mode", "", "list only locks in this mode: exclusive, shared or free")
 	cmd.Flags().BoolVar(&waiting, "waiting", false, "list only locks that have waiters")
 	addWatch(cmd, &watch)

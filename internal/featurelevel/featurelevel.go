@@ -30,4 +30,5 @@ const (
 	LastReleases  = Unused      // replicas save each group's last release beside a snapshot
 	RevokeReasons = Unused      // RevokeLease.Reason
 	EndedTTLs     = Annotations // the end of a lease records its TTL too
+	LockCaps      = Annotations // Caps.Locks
 )

@@ -22,7 +22,7 @@ func (s *Server) capsReached() []lease.CapReached {
 	}
 	return s.manager.CapsReached(func(principal string) machine.Caps {
 		caps := policy.Of(principal).Caps()
-		return machine.Caps{Leases: uint32(caps.MaxLeases), Waiters: uint32(caps.MaxWaiters)}
+		return machine.Caps{Leases: uint32(caps.MaxLeases), Locks: uint32(caps.MaxLocks), Waiters: uint32(caps.MaxWaiters)}
 	})
 }
 

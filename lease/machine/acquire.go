@@ -86,7 +86,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 			}
 		}
 	}
-	if r := m.checkCaps(l == nil, !free); r != nil {
+	if r := m.checkCaps(l == nil, !free, len(c.Names)); r != nil {
 		return m.refuseAcquire(c, l, *r)
 	}
 	m.lastPosition++
@@ -99,6 +99,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 	} else {
 		a = &acquisition{request: c.Request}
 	}
+	m.countLocks(l.principal(), len(c.Names))
 	a.lease, a.position, a.since = l.id, m.lastPosition, m.stamp
 	a.terms = termsOf(c.Mode, c.Limit, c.multiPermits(), c.LockDelay, c.Actor, c.Metadata, m.level.declared(c))
 	a.setNames(c.Names)

@@ -4,12 +4,17 @@ package machine
 type Caps struct {
 	Leases  uint32 // including implicit leases
 	Waiters uint32 // waiting requests
+	// Locks counts each lock of a hold or a waiting request, and each minimum hold time. (Level 14.)
+	Locks uint32
 }
 
-// usage counts a principal's current leases and waiters.
+// Usage is how much of each cap is in use.
+type Usage = Caps
+
+// usage is a principal's current Usage.
 type usage struct {
-	principal       string
-	leases, waiters uint32
+	principal string
+	Usage
 }
 
 // usageOf returns a principal's counters. An empty entry is dropped only when another
@@ -19,7 +24,7 @@ func (m *Machine) usageOf(principal string) *usage {
 		if s.principal == principal {
 			return s
 		}
-		if s.leases == 0 && s.waiters == 0 {
+		if s.Usage == (Usage{}) {
 			m.usage.Delete(s.principal)
 		}
 	}
@@ -31,11 +36,11 @@ func (m *Machine) usageOf(principal string) *usage {
 	return m.lastUsage
 }
 
-// EachPrincipal calls fn with the number of leases and waiters of each principal that has any.
-func (m *Machine) EachPrincipal(fn func(principal string, leases, waiters int)) {
+// EachPrincipal calls fn with the usage of each principal that has any.
+func (m *Machine) EachPrincipal(fn func(principal string, used Usage)) {
 	m.usage.Scan(func(principal string, u *usage) bool {
-		if u.leases > 0 {
-			fn(principal, int(u.leases), int(u.waiters))
+		if u.Usage != (Usage{}) {
+			fn(principal, u.Usage)
 		}
 		return true
 	})
@@ -44,7 +49,7 @@ func (m *Machine) EachPrincipal(fn func(principal string, leases, waiters int)) 
 // countLease counts a new (1) or ended (-1) lease. Leases without a principal have no caps.
 func (m *Machine) countLease(l *lease, n int32) {
 	if p := l.principal(); p != "" {
-		m.usageOf(p).leases += uint32(n)
+		m.usageOf(p).Leases += uint32(n)
 	}
 }
 
@@ -52,13 +57,20 @@ func (m *Machine) countLease(l *lease, n int32) {
 func (m *Machine) countWait(l *lease, n int32) {
 	m.waits += int(n)
 	if p := l.principal(); p != "" {
-		m.usageOf(p).waiters += uint32(n)
+		m.usageOf(p).Waiters += uint32(n)
+	}
+}
+
+// countLocks counts locks that a principal has begun (positive) or ceased (negative) to hold, wait for or keep closed.
+func (m *Machine) countLocks(principal string, n int) {
+	if principal != "" {
+		m.usageOf(principal).Locks += uint32(n)
 	}
 }
 
 // checkCaps returns a refusal if the command would exceed one of its caller's caps, and
 // otherwise nil.
-func (m *Machine) checkCaps(lease, waits bool) *Refusal {
+func (m *Machine) checkCaps(lease, waits bool, locks int) *Refusal {
 	caps := m.by.Caps
 	if caps == (Caps{}) {
 		return nil
@@ -68,10 +80,12 @@ func (m *Machine) checkCaps(lease, waits bool) *Refusal {
 		has = *s
 	}
 	switch {
-	case lease && caps.Leases > 0 && has.leases >= caps.Leases:
+	case lease && caps.Leases > 0 && has.Leases >= caps.Leases:
 		return &Refusal{Reason: ReasonExhausted, Field: "leases", Limit: caps.Leases}
-	case waits && caps.Waiters > 0 && has.waiters >= caps.Waiters:
+	case waits && caps.Waiters > 0 && has.Waiters >= caps.Waiters:
 		return &Refusal{Reason: ReasonExhausted, Field: "waiters", Limit: caps.Waiters}
+	case locks > 0 && caps.Locks > 0 && int64(has.Locks)+int64(locks) > int64(caps.Locks):
+		return &Refusal{Reason: ReasonExhausted, Field: "locks", Limit: caps.Locks}
 	}
 	return nil
 }

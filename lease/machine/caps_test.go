@@ -54,3 +54,40 @@ func TestCaps(t *testing.T) {
 		t.Errorf("a principal without leases is still counted: %v", m.usage.Keys())
 	}
 }
+
+// TestLockCap checks that holds, waits and minimum hold times count, also across snapshots, and only from their level on.
+func TestLockCap(t *testing.T) {
+	capped := Caller{Principal: "cert:alice", Caps: Caps{Locks: 3}}
+	acquire := func(req RequestID, atLeast Duration, names ...string) Command {
+		return &Acquire{Caller: capped, Lease: 1, Request: req, Names: names, Mode: Exclusive, Wait: true, AtLeast: atLeast}
+	}
+	for _, level := range []Level{levelLockCaps - 1, levelLockCaps} {
+		m := NewAt(0, level)
+		for i, step := range []struct {
+			Command
+			isRefused bool
+		}{
+			{&GrantLease{Caller: capped, TTL: 9}, false},
+			{acquire(1, 0, "a", "b", "c", "d"), true},
+			{&Abandon{Caller: capped, Lease: 1, Request: 1}, false},
+			{acquire(2, 5, "closed"), false},
+			{&Abandon{Caller: capped, Lease: 1, Request: 2}, false},
+			{acquire(3, 0, "a"), false},
+			{acquire(4, 0, "a"), false}, // waits
+			{acquire(4, 0, "a"), false}, // a retry
+			{acquire(5, 0, "e"), true},
+			{&GrantLease{Caller: capped, TTL: 9}, false},
+			{&ForceRelease{Name: "closed"}, false},
+			{acquire(6, 0, "f"), false},
+			{&Abandon{Caller: capped, Lease: 1, Request: 3}, false}, // grants the wait
+			{acquire(7, 0, "g"), false},
+			{acquire(8, 0, "h"), true},
+		} {
+			r := doAll(m, step.Command)[0].Refusal
+			if want := step.isRefused && level >= levelLockCaps; (r != nil) != want || want && r.Field != "locks" {
+				t.Fatalf("level %d, step %d: refusal = %v, want one for locks: %t", level, i, r, want)
+			}
+			m = restored(t, snapshotOf(t, m))
+		}
+	}
+}

@@ -59,6 +59,7 @@ const (
 	kindRevokeLeaseReason // a RevokeLease with a reason
 	kindOutcome           // an outcome, which precedes its Release or HandOver
 	kindAnnotation
+	kindLockCap // Caps.Locks, which precedes its caller
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -179,6 +180,10 @@ func DecodeBatch(src []byte) (Batch, error) {
 
 func (e *encoder) command(c Command) {
 	if by := CallerOf(c); by != nil && by.isSet() {
+		if by.Caps.Locks > 0 {
+			e.byte(kindLockCap)
+			e.uint(uint64(by.Caps.Locks))
+		}
 		if by.Apart {
 			e.byte(kindAsApart)
 		} else {
@@ -348,12 +353,19 @@ func (e *encoder) command(c Command) {
 }
 
 func (d *decoder) command() Command {
-	kind := d.byte()
+	kind, lockCap := d.byte(), uint32(0)
+	if kind == kindLockCap {
+		lockCap, kind = uint32(d.below(1<<32)), d.byte()
+		if hasCaller := kind == kindAs || kind == kindAsApart; lockCap == 0 || !hasCaller {
+			d.fail("invalid cap on locks")
+			return nil
+		}
+	}
 	if kind != kindAs && kind != kindAsApart {
 		return d.commandBody(kind)
 	}
 	by := d.caller()
-	by.Apart = kind == kindAsApart
+	by.Apart, by.Caps.Locks = kind == kindAsApart, lockCap
 	c := d.commandBody(d.byte())
 	switch {
 	case d.err != nil:
@@ -557,7 +569,7 @@ func (e *encoder) principal(p string) {
 
 func (e *encoder) caller(c *Caller) {
 	e.principal(c.Principal)
-	capped := c.Caps != Caps{}
+	capped := c.Caps.Leases > 0 || c.Caps.Waiters > 0
 	n := uint64(len(c.Force)) << 1 // the low bit is set if caps follow
 	if capped {
 		n++
@@ -742,7 +754,7 @@ func (d *decoder) caller() Caller {
 		}
 	}
 	if v&1 != 0 {
-		if c.Caps = (Caps{uint32(d.below(1 << 32)), uint32(d.below(1 << 32))}); c.Caps == (Caps{}) {
+		if c.Caps = (Caps{Leases: uint32(d.below(1 << 32)), Waiters: uint32(d.below(1 << 32))}); c.Caps == (Caps{}) {
 			d.fail("empty caps")
 		}
 	}

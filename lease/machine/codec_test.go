@@ -16,7 +16,7 @@ import (
 
 var (
 	someone = Caller{Principal: "cert:a", Force: []Pattern{{"x/", true}, {"y", false}}}
-	apart   = Caller{Principal: "cert:a", Force: someone.Force, Apart: true}
+	apart   = Caller{Principal: "cert:a", Force: someone.Force, Apart: true, Caps: Caps{Locks: 3}}
 )
 
 // allCommands has one of each command, with every field set.

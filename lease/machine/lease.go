@@ -23,7 +23,7 @@ func (m *Machine) grantLease(c *GrantLease) Result {
 			return refuse(Refusal{Reason: ReasonRequestEnded, Lease: end.lease, Ended: end.ended()})
 		}
 	}
-	if r := m.checkCaps(true, false); r != nil {
+	if r := m.checkCaps(true, false, 0); r != nil {
 		if c.Request != 0 && c.Request < AnonymousRequest {
 			m.rememberRequest(c.Request)
 		}

@@ -33,6 +33,7 @@ const (
 	LevelUnused        Level = featurelevel.Unused
 	LevelOutcomes      Level = featurelevel.Outcomes
 	LevelAnnotations   Level = featurelevel.Annotations
+	levelLockCaps      Level = featurelevel.LockCaps
 	levelEndedTTLs     Level = featurelevel.EndedTTLs
 	LevelBreakReasons  Level = featurelevel.BreakReasons
 	LevelMinHolds      Level = featurelevel.MinHolds
@@ -306,8 +307,9 @@ func (l Level) CallerOf(c Command) *Caller {
 	switch {
 	case by == nil || l < levelPrincipals:
 		return &noCaller
-	case by.Apart && l < LevelApart:
-		return &Caller{Principal: by.Principal, Force: by.Force, Caps: by.Caps}
+	case by.Apart && l < LevelApart, by.Caps.Locks > 0 && l < levelLockCaps:
+		caps := Caps{Leases: by.Caps.Leases, Waiters: by.Caps.Waiters}
+		return &Caller{Principal: by.Principal, Force: by.Force, Caps: caps, Apart: by.Apart && l >= LevelApart}
 	}
 	return by
 }
@@ -527,5 +529,6 @@ func (l Level) outcomeOfAbandon(c *Abandon) *WorkOutcome {
 }
 
 // Level 14. Below it a TTL is recorded only at the grant, and so does not count after a long-lived lease has ended.
+// Commands ignore Caps.Locks (see CallerOf).
 
 func (l Level) recordsEndedTTLs() bool { return l >= levelEndedTTLs }

@@ -581,6 +581,7 @@ func (m *Machine) insert(l *lease, a *acquisition) {
 
 // remove is the reverse of insert. The caller must also drop an implicit lease.
 func (m *Machine) remove(l *lease, a *acquisition) {
+	m.countLocks(l.principal(), -len(a.names()))
 	m.unindexSlotList(a)
 	if a.actor != "" {
 		m.actors.Delete(indexEntry{key: actorKey(l.principal(), a.actor), n: a.position})

@@ -65,6 +65,7 @@ func (m *Machine) indexGrant(g *Grant, name string) {
 	if g == nil {
 		return
 	}
+	m.countLocks(g.Principal, 1)
 	names := m.closed[g.key()]
 	at, _ := slices.BinarySearch(names, name) // sorted, so that a restored machine opens them in the same order
 	m.closed[g.key()] = slices.Insert(names, at, name)
@@ -75,10 +76,21 @@ func (m *Machine) unindexGrant(g *Grant, name string) {
 	if g == nil {
 		return
 	}
+	m.countLocks(g.Principal, -1)
 	m.closed[g.key()] = slices.DeleteFunc(m.closed[g.key()], func(other string) bool { return other == name })
 	if len(m.closed[g.key()]) == 0 {
 		delete(m.closed, g.key())
 	}
+}
+
+// ClosingGrant returns the grant whose minimum hold time keeps a lock closed, or nil if there is none or it is not known.
+func (m *state) ClosingGrant(name string) *Grant {
+	for _, d := range m.delaysOf(name, m.lock(name), MaxListed) {
+		if d.MinHold {
+			return d.Grant
+		}
+	}
+	return nil
 }
 
 // emitDelay emits an event about a delay.

@@ -501,6 +501,21 @@ func (o *oracle) endDelay(name string, i int) {
 	}
 }
 
+// exceedsLockCap reports whether a request for more locks would exceed the caller's cap.
+func (o *oracle) exceedsLockCap(locks int) bool {
+	for _, a := range o.acqs {
+		if owner := o.lease(a.lease).owner; owner != "" && owner == o.by.Principal {
+			locks += len(a.c.Names)
+		}
+	}
+	for _, closer := range o.closers {
+		if closer.principal != "" && closer.principal == o.by.Principal {
+			locks++
+		}
+	}
+	return o.level >= 14 && o.by.Caps.Locks != 0 && locks > int(o.by.Caps.Locks)
+}
+
 // exceedsCaps reports whether a new lease or wait would exceed the caller's caps.
 func (o *oracle) exceedsCaps(lease, waits bool) bool {
 	var leases, waiters uint32
@@ -609,7 +624,7 @@ func (o *oracle) acquire(c *Acquire, nextLease LeaseID) expectation {
 	if blocked && c.Actor != "" && o.reaches(c.Names, nil, o.actor(l, c), map[*oAcq]bool{}) {
 		return no(ReasonDeadlock)
 	}
-	if o.exceedsCaps(l == nil, blocked) {
+	if o.exceedsCaps(l == nil, blocked) || o.exceedsLockCap(len(c.Names)) {
 		return no(ReasonExhausted)
 	}
 	if l == nil {
@@ -1357,7 +1372,10 @@ func drawWithCaller(t *rapid.T, m *Machine, delays []EndDelay, tokens fence.Toke
 		}), 1, 3).Draw(t, "patterns")
 	}
 	if rapid.IntRange(0, 3).Draw(t, "capped") == 0 {
-		by.Caps = Caps{uint32(rapid.IntRange(0, 3).Draw(t, "leases")), uint32(rapid.IntRange(0, 2).Draw(t, "waiters"))}
+		by.Caps = Caps{Leases: uint32(rapid.IntRange(0, 3).Draw(t, "leases")), Waiters: uint32(rapid.IntRange(0, 2).Draw(t, "waiters"))}
+		if by.Principal != "" {
+			by.Caps.Locks = uint32(rapid.IntRange(0, 4).Draw(t, "locks"))
+		}
 	}
 	return c
 }

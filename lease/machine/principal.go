@@ -49,7 +49,7 @@ func CallerOf(c Command) *Caller { return c.caller() }
 func (c *Caller) caller() *Caller { return c }
 
 func (c *Caller) isSet() bool {
-	return c.Principal != "" || len(c.Force) > 0 || c.Caps != Caps{}
+	return c.Principal != "" || len(c.Force) > 0 || c.Caps.Leases > 0 || c.Caps.Waiters > 0 // a cap on locks needs a principal
 }
 
 // mayForce reports whether Force covers every one of the locks. An empty list requires a

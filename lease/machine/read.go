@@ -103,19 +103,25 @@ func (m *state) EachAcquisition(fn func(names []string, granted bool, since int6
 	m.eachAcquisition(func(a *acquisition) bool { return fn(a.names(), a.token != 0, a.since) })
 }
 
-// EachUsage calls fn for every lease, with the number of its waiting requests.
-func (m *state) EachUsage(fn func(principal, owner string, waiters int)) {
+// EachUsage calls fn for every lease and every minimum hold time, with what it adds to its principal's usage.
+func (m *state) EachUsage(fn func(principal, owner string, used Usage)) {
 	m.eachLease(func(_ LeaseID, l *lease) bool {
-		waiters := 0
+		used := Usage{Leases: 1}
 		m.eachOfLease(l, func(a *acquisition) bool {
+			used.Locks += uint32(len(a.names()))
 			if a.token == 0 {
-				waiters++
+				used.Waiters++
 			}
 			return true
 		})
-		fn(l.principal(), l.owner(), waiters)
+		fn(l.principal(), l.owner(), used)
 		return true
 	})
+	for _, d := range m.EachDelay {
+		if d.Grant != nil {
+			fn(d.Grant.Principal, d.Grant.Owner, Usage{Locks: 1})
+		}
+	}
 }
 
 // HasLock reports whether a lock is held, waited for, delayed or declared.

@@ -117,6 +117,7 @@ func (m *Machine) readLocks(r *reader) {
 		if !l.implicit() {
 			m.acqs.Set(entry)
 		}
+		m.countLocks(l.principal(), len(a.names()))
 		m.indexSlotList(a)
 		if a.actor != "" {
 			m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})

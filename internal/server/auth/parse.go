@@ -215,7 +215,8 @@ func (r policyParser) principals(parent, n *yaml.Node, what string) (list []Patt
 }
 
 func (r policyParser) capsEntry(n *yaml.Node) error {
-	f, err := fields(n, "a caps entry", "principals", "max-ttl", "max-lock-delay", "max-hold-at-least", "max-leases", "max-waiters", "requests-per-second")
+	f, err := fields(n, "a caps entry",
+		"principals", "max-ttl", "max-lock-delay", "max-hold-at-least", "max-leases", "max-locks", "max-waiters", "requests-per-second")
 	if err != nil {
 		return err
 	}
@@ -228,6 +229,7 @@ func (r policyParser) capsEntry(n *yaml.Node) error {
 		parseDuration(f, "max-lock-delay", &c.caps.MaxLockDelay),
 		parseDuration(f, "max-hold-at-least", &c.caps.MaxHoldAtLeast),
 		parseCount(f, "max-leases", &c.caps.MaxLeases),
+		parseCount(f, "max-locks", &c.caps.MaxLocks),
 		parseCount(f, "max-waiters", &c.caps.MaxWaiters),
 		parseCount(f, "requests-per-second", &c.caps.RequestsPerSecond),
 	); err != nil {

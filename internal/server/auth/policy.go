@@ -81,6 +81,7 @@ type Caps struct {
 	MaxHoldAtLeast    time.Duration // longest minimum hold time
 	RequestsPerSecond int           // excludes renewals and releases
 	MaxLeases         int           // concurrent leases
+	MaxLocks          int           // locks that are held, waited for or kept closed
 	MaxWaiters        int           // concurrent waiting requests
 }
 

@@ -149,3 +149,33 @@ func TestCapIsReportedWithItsOwners(t *testing.T) {
 		}
 	})
 }
+
+// TestClosedLocksCountTowardTheCap leaks minimum hold times, which outlive their leases.
+func TestClosedLocksCountTowardTheCap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, strings.Replace(cappedPolicy, "max-leases: 3", "max-locks: 2", 1), "ann", "op")
+		ann, op := g.As(t, "token:ann"), g.As(t, "token:op")
+		for _, name := range []string{"a/1", "a/2"} {
+			resp, err := g.Locks().Acquire(ann, &pb.AcquireRequest{Names: []string{name}, Ttl: rig.Span(time.Minute), HoldAtLeast: rig.Span(time.Hour), Owner: "leaky"})
+			if err == nil {
+				_, err = g.Locks().Release(ann, &pb.ReleaseRequest{LeaseId: resp.GetHold().GetLeaseId(), Token: resp.GetHold().GetToken()})
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		rig.CheckError(t, tryAcquire(ann, g.Server, "leaky", "a/3"), codes.ResourceExhausted, reason.ResourceExhausted)
+		if err := tryAcquire(op, g.Server, "other", "a/3"); err != nil {
+			t.Errorf("another principal's request = %v", err)
+		}
+		want := &pb.CapReached{Principal: "token:ann", Cap: "max-locks", Used: 2, Most: 2, Refused: 1, Owners: []*pb.OwnerUsage{{Owner: "leaky", Used: 2}}}
+		if caps := healthAs(g, "token:op").GetCaps(); len(caps) != 1 || !proto.Equal(caps[0], want) {
+			t.Errorf("caps = %v, want %v", caps, want)
+		}
+		for filter, want := range map[*pb.ListRequest]int{{Principal: "token:ann"}: 2, {Principal: "token:ann", Owner: "other"}: 0, {Owner: "leaky"}: 0} {
+			if list, err := g.Locks().List(op, filter); err != nil || len(list.GetLocks()) != want {
+				t.Errorf("List(%v) = %v, %v; want %d locks", filter, list, err, want)
+			}
+		}
+	})
+}
