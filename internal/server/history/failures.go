@@ -112,11 +112,12 @@ func (l *failureList) remove(name string) {
 
 // shrink frees a quarter of the list, so that one service's many locks do not displace the rest. It drops the oldest locks
 // of the largest folded rows, and then those of the largest top-level prefixes. Each principal is counted separately.
+// Whole rows break ties, because each pod of a service may have its own principal.
 func (l *failureList) shrink() {
 	type group struct{ principal, prefix string }
 	type candidate struct {
 		*failure
-		newerInRow, newerInTop int
+		newerInRow, newerInTop, newerInWholeRow int
 	}
 	var locks []fold.Lock
 	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
@@ -129,15 +130,17 @@ func (l *failureList) shrink() {
 		}
 	}
 	var all []candidate
-	inRow, inTop := make(map[group]int), make(map[group]int)
+	inRow, inTop, inWholeRow := make(map[group]int), make(map[group]int), make(map[string]int)
 	for _, f := range slices.SortedFunc(maps.Values(l.byName), func(a, b *failure) int { return cmp.Compare(b.End, a.End) }) {
 		row, top := group{f.Principal, rowOf[f.Name]}, group{f.Principal, f.Name[:strings.IndexByte(f.Name, '/')+1]}
-		all = append(all, candidate{f, inRow[row], inTop[top]})
+		all = append(all, candidate{f, inRow[row], inTop[top], inWholeRow[row.prefix]})
 		inRow[row]++
 		inTop[top]++
+		inWholeRow[row.prefix]++
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(b.newerInRow, a.newerInRow), cmp.Compare(b.newerInTop, a.newerInTop), cmp.Compare(a.End, b.End))
+		return cmp.Or(cmp.Compare(b.newerInRow, a.newerInRow), cmp.Compare(b.newerInTop, a.newerInTop),
+			cmp.Compare(b.newerInWholeRow, a.newerInWholeRow), cmp.Compare(a.End, b.End))
 	})
 	for ; l.bytes > l.maxBytes*3/4; all = all[1:] {
 		l.remove(all[0].Name)

@@ -138,6 +138,17 @@ func TestShrinkKeepsJob(t *testing.T) {
 	}
 }
 
+func TestShrinkKeepsJobAmongManyPrincipals(t *testing.T) {
+	l := &failureList{byName: make(map[string]*failure), changed: make(map[string]struct{}), maxBytes: 100 * entryBytes}
+	l.failed(Entry{Name: "prod/jobs/report", Holder: Holder{Principal: "ops"}})
+	for i := range 500 {
+		l.failed(Entry{Name: fmt.Sprint("prod/orders/", i), Holder: Holder{Principal: fmt.Sprint("pod-", i)}, End: int64(i + 1)})
+	}
+	if l.byName["prod/jobs/report"] == nil {
+		t.Error("the job was dropped for a service whose every pod has its own principal")
+	}
+}
+
 func TestFailuresFitLoweredLimit(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		for i := range 1500 {
