@@ -250,6 +250,14 @@ func healthOf(r *pb.HealthResponse) Health {
 		Tokens: mapSlice(r.GetTokens(), func(t *pb.TokenExpiry) TokenExpiry {
 			return TokenExpiry{Name: t.GetName(), ExpiresAt: timeOf(t.GetExpiresAt())}
 		}),
+		ClientCertificates: mapSlice(r.GetClientCertificates(), func(c *pb.CertificateExpiry) CertificateExpiry {
+			return CertificateExpiry{Principal: c.GetPrincipal(), ExpiresAt: timeOf(c.GetExpiresAt())}
+		}),
+		Consumers: mapSlice(r.GetConsumers(), func(c *pb.Consumer) Consumer {
+			return Consumer{
+				Of: c.GetOf(), Used: c.GetUsed(), Principal: c.GetPrincipal(), Owner: c.GetOwner(), OwnerIsPrefix: c.GetOwnerIsPrefix(), Address: c.GetAddress(),
+			}
+		}),
 		Mistakes:     r.GetMistakes(),
 		Caps:         mapSlice(r.GetCaps(), capReached),
 		RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),

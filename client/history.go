@@ -30,6 +30,8 @@ type History struct {
 	// ClosedPeriods is sorted by name and then by ClosedAt. MaxEntries does not count them, but
 	// cuts them where it cuts Entries.
 	ClosedPeriods []HistoryClosedPeriod
+	// Shortened means that the server's size limit has dropped the entries before Since, although they were not too old.
+	Shortened bool
 }
 
 // HistoryClosedPeriod is a period in which a minimum hold time kept a lock closed. It begins at a
@@ -120,6 +122,7 @@ type HistoryStatus struct {
 	Bytes     uint64    // the size of its file
 	Gaps      int       // the number of periods in which the server missed events or a clock was stepped
 	Recording bool      // false while the server is missing events
+	Shortened bool      // its size limit has dropped entries that its age limit would have kept
 }
 
 // History returns the holds, waits and closed periods of the named lock, oldest first. By default, it
@@ -241,7 +244,7 @@ func (h *History) cut(n int, req *pb.HistoryRequest) bool {
 func (h *History) addCoverage(page *pb.HistoryResponse) {
 	h.NodeID = page.GetNodeId()
 	if since := timeOf(page.GetSince()); since.After(h.Since) {
-		h.Since = since
+		h.Since, h.Shortened = since, page.GetShortened()
 	}
 	known := len(h.Gaps)
 	for _, g := range mapSlice(page.GetGaps(), historyGap) {
@@ -309,5 +312,5 @@ func historyStatus(s *pb.HistoryStatus) *HistoryStatus {
 	if s == nil {
 		return nil
 	}
-	return &HistoryStatus{Since: timeOf(s.GetSince()), Bytes: s.GetBytes(), Gaps: int(s.GetGaps()), Recording: s.GetRecording()}
+	return &HistoryStatus{Since: timeOf(s.GetSince()), Bytes: s.GetBytes(), Gaps: int(s.GetGaps()), Recording: s.GetRecording(), Shortened: s.GetShortened()}
 }

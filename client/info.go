@@ -317,6 +317,28 @@ type Health struct {
 	// principal and reason, except for locks that were not free.
 	Caps                            []CapReached
 	RefusedLocks, RefusedPrincipals []Refusals
+
+	// Consumers has the three largest of each resource, largest first. It is empty unless 75% of a limit is in use.
+	Consumers []Consumer
+	// ClientCertificates has up to 16 that are in use although they expire soon or have expired.
+	ClientCertificates []CertificateExpiry
+}
+
+// Consumer is a principal that uses much of a resource. Clients without authentication have an Owner
+// instead, or an Address for connections, calls and watches.
+type Consumer struct {
+	Of            string // leases, locks, closed locks, waiters, memory (estimated bytes), connections, HTTP connections, calls, watches
+	Used          uint64
+	Principal     string
+	Owner         string
+	OwnerIsPrefix bool // it stands for all owners that begin with Owner
+	Address       string
+}
+
+// CertificateExpiry is the time from which a server rejects a principal's client certificate.
+type CertificateExpiry struct {
+	Principal string
+	ExpiresAt time.Time
 }
 
 // TokenExpiry is the time from which a server rejects the bearer token with a name.
@@ -335,7 +357,7 @@ type Issuer struct {
 
 // Usage reports the use of a limited resource. Most is the limit.
 type Usage struct {
-	Of         string // leases, locks, waiters, commands, connections, HTTP connections, calls, files
+	Of         string // leases, locks, waiters, MiB of state, commands, connections, HTTP connections, calls, files
 	Used, Most uint64
 }
 

@@ -212,8 +212,22 @@ func (h Health) MarshalJSON() ([]byte, error) {
 		field{"nodeId", h.NodeID}, timeField("time", h.Time), field{"digest", h.Digest}, field{"digestIndex", h.DigestIndex},
 		field{"digestBegun", h.DigestBegun}, listField("usage", h.Usage), pointerField("disk", h.Disk), listField("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
 		listField("issuers", h.Issuers), listField("caps", h.Caps), listField("refusedLocks", h.RefusedLocks), listField("refusedPrincipals", h.RefusedPrincipals),
-		listField("mistakes", h.Mistakes), listField("tokens", h.Tokens),
+		listField("mistakes", h.Mistakes), listField("tokens", h.Tokens), listField("consumers", h.Consumers),
+		listField("clientCertificates", h.ClientCertificates),
 	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (c Consumer) MarshalJSON() ([]byte, error) {
+	return object(
+		field{"of", c.Of}, field{"used", c.Used}, field{"principal", c.Principal}, field{"owner", c.Owner}, field{"ownerIsPrefix", c.OwnerIsPrefix},
+		field{"address", c.Address},
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (c CertificateExpiry) MarshalJSON() ([]byte, error) {
+	return object(field{"principal", c.Principal}, timeField("expiresAt", c.ExpiresAt))
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
@@ -253,7 +267,7 @@ func (h History) MarshalJSON() ([]byte, error) {
 	}
 	return object(
 		listField("entries", h.Entries), timeField("nextSince", h.NextSince), nextName, timeField("since", h.Since), listField("gaps", h.Gaps),
-		field{"nodeId", h.NodeID}, listField("closedPeriods", h.ClosedPeriods),
+		field{"nodeId", h.NodeID}, listField("closedPeriods", h.ClosedPeriods), field{"shortened", h.Shortened},
 	)
 }
 
@@ -295,7 +309,7 @@ func (g HistoryGap) MarshalJSON() ([]byte, error) {
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.
 func (s HistoryStatus) MarshalJSON() ([]byte, error) {
-	return object(timeField("since", s.Since), field{"bytes", s.Bytes}, field{"gaps", s.Gaps}, field{"recording", s.Recording})
+	return object(timeField("since", s.Since), field{"bytes", s.Bytes}, field{"gaps", s.Gaps}, field{"recording", s.Recording}, field{"shortened", s.Shortened})
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.

@@ -23,7 +23,7 @@ type Refusals struct {
 // CapReached describes a principal that is at a cap of the policy, or was refused for it in the last minute.
 type CapReached struct {
 	Principal  string
-	Cap        string // the key in the policy: max-leases or max-waiters
+	Cap        string // the key in the policy: max-leases, max-locks or max-waiters
 	Used, Most uint64
 	Owners     []OwnerUsage // the three that use the most
 	Refused    uint64       // how many requests the leader has refused for this cap

@@ -38,6 +38,8 @@ type gate struct {
 	m          Manager
 	principals atomic.Pointer[principalCache]
 	level      atomic.Uint32 // the feature level that the manager last reported
+
+	certificates auth.Certificates
 }
 
 func newGate(a Access, m Manager) *gate {
@@ -111,6 +113,7 @@ func (c *caller) refresh() (err error) {
 func (g *gate) identify(c *conn, state *tls.ConnectionState) {
 	if state != nil && len(state.PeerCertificates) > 0 {
 		c.leaf = state.PeerCertificates[0]
+		g.certificates.Presented(c.leaf, time.Now())
 	}
 	c.identity, c.identityErr = g.Authenticator.Authenticate(auth.Credentials{Certificate: c.leaf})
 }

@@ -131,6 +131,9 @@ func (s *Server) admit(c *call) (err error) {
 	if c.caller, err = s.gate.authenticate(c); err != nil {
 		return c.caller.auditDenial(err)
 	}
+	if !c.conn.peer {
+		c.conn.attributeTo(c.caller.principal)
+	}
 	return s.cluster.check(c, s.cfg.Manager)
 }
 

@@ -33,9 +33,11 @@ type conn struct {
 	leaf        *x509.Certificate // the client's verified certificate, or nil
 	identity    auth.Identity     // used for calls without a token
 	identityErr error
+	principal   atomic.Pointer[string] // of the latest call, or else of the certificate
 
-	share     *lease.Share        // shared by all its Multiplex streams
-	streams   atomic.Int64        // open Multiplex streams
+	share     *lease.Share // shared by all its Multiplex streams
+	streams   atomic.Int64 // open Multiplex streams
+	watches   atomic.Int64
 	forwarded [lanes]atomic.Int64 // calls being forwarded to the leader
 }
 
@@ -67,6 +69,9 @@ func (s *Server) handshake(raw net.Conn, excess bool) (net.Conn, error) {
 	held := func() int64 { return operationBytes * int64(c.share.UnderWay()) }
 	c.limited = s.limiter.Wrap(secured, func() { raw.Close() }, held, wire.Pool)
 	c.Conn = c.limited
+	c.attributeTo(c.identity.Principal)
+	s.clients.add(c)
+	s.gate.certificates.Connected(c.leaf, 1)
 	if visit, ok := raw.(interface{ Used(func() bool) }); ok { // see bound.ListenFairly
 		visit.Used(func() bool { return c.limited.Calls() > 0 })
 	}
@@ -90,8 +95,13 @@ func connOf(ctx context.Context) *conn {
 
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	if !c.closed.Swap(true) && !c.peer && !c.inMemory && !c.excess {
-		c.server.connections.Add(-1)
+	wasClosed := c.closed.Swap(true)
+	if !wasClosed && !c.peer {
+		c.server.clients.remove(c)
+		c.server.gate.certificates.Connected(c.leaf, -1)
+		if !c.inMemory && !c.excess {
+			c.server.connections.Add(-1)
+		}
 	}
 	return c.Conn.Close()
 }

@@ -115,7 +115,7 @@ func stamp(field string, t *timestamppb.Timestamp, absent int64) (int64, error) 
 }
 
 func historyResponse(page history.Page, node string) *pb.HistoryResponse {
-	out := &pb.HistoryResponse{Since: timestamp(page.Since), NodeId: node}
+	out := &pb.HistoryResponse{Since: timestamp(page.Since), NodeId: node, Shortened: page.Shortened}
 	for _, p := range slices.Concat(page.Gaps, page.Counted) {
 		gap := &pb.HistoryGap{Since: timestamp(p.From), Counted: p.Holds}
 		if p.To != math.MaxInt64 {
@@ -195,7 +195,7 @@ func historyStatus(h *history.History) *pb.HistoryStatus {
 		return nil
 	}
 	s := h.Status()
-	out := &pb.HistoryStatus{Bytes: uint64(s.Bytes), Gaps: uint32(s.Gaps), Recording: s.Recording}
+	out := &pb.HistoryStatus{Bytes: uint64(s.Bytes), Gaps: uint32(s.Gaps), Recording: s.Recording, Shortened: s.Shortened}
 	if s.Since != 0 {
 		out.Since = timestamp(s.Since)
 	}

@@ -70,6 +70,7 @@ type Manager interface {
 	Idle(lease.Operation) bool
 	CountRefusal(op lease.Operation, reason string)
 	Refusals() (byLock, byPrincipal []lease.Refusals)
+	Consumers(anonymous string) []lease.Consumer
 	Status() lease.Status
 }
 
@@ -151,6 +152,9 @@ type Server struct {
 	fresh    *freshness
 	limiter  *limits.Limiter
 	inMemory *bound.Handed // accepts the connections that Dial creates
+
+	clients   connSet
+	consumers consumerCache
 
 	connections atomic.Int64 // client connections, excluding those from Dial
 	watches     atomic.Int64

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -77,10 +78,42 @@ func explainFailure(raw net.Conn, err error) {
 // HandshakeFailed audits a client whose certificate was missing or rejected, on this port
 // or on another one for the same clients.
 func (s *Server) HandshakeFailed(from net.Addr, err error) {
-	var invalid *tls.CertificateVerificationError
-	if errors.As(err, &invalid) || strings.Contains(err.Error(), "client didn't provide a certificate") { // crypto/tls has no type for this error
-		s.gate.Audit.Record(auth.Event{Outcome: auth.Denied, Reason: err.Error(), From: from.String()})
+	invalid, isInvalid := errors.AsType[*tls.CertificateVerificationError](err)
+	if !isInvalid && !strings.Contains(err.Error(), "client didn't provide a certificate") { // crypto/tls has no type for this error
+		return
 	}
+	e := auth.Event{Outcome: auth.Denied, Reason: err.Error(), From: from.String()}
+	if isInvalid && hasOnlyExpired(invalid.UnverifiedCertificates, s.cfg.Security.TLS()) {
+		leaf := invalid.UnverifiedCertificates[0]
+		e.Principal, _ = auth.CertificatePrincipal(leaf)
+		s.gate.certificates.Presented(leaf, time.Now())
+	}
+	s.gate.Audit.Record(e)
+}
+
+// hasOnlyExpired reports whether a rejected chain was acceptable until its leaf expired. TLS checks the dates
+// before the signature, so anyone can cause an expiry error with a certificate that has any name.
+// The handshake ends before the client proves that it has the key.
+func hasOnlyExpired(chain []*x509.Certificate, cfg *tls.Config) bool {
+	if len(chain) == 0 || cfg.ClientCAs == nil || !time.Now().After(chain[0].NotAfter) {
+		return false
+	}
+	intermediates := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		intermediates.AddCert(c)
+	}
+	verified, err := chain[0].Verify(x509.VerifyOptions{
+		Roots: cfg.ClientCAs, Intermediates: intermediates, CurrentTime: chain[0].NotAfter, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	})
+	if err == nil && cfg.VerifyConnection != nil {
+		err = cfg.VerifyConnection(tls.ConnectionState{PeerCertificates: chain, VerifiedChains: verified})
+	}
+	return err == nil
+}
+
+// CertificateExpiries returns up to limit client certificates that are in use although they expire soon or have expired.
+func (s *Server) CertificateExpiries(limit int) []auth.CertificateExpiry {
+	return s.gate.certificates.Expiries(time.Now(), limit) // the process's clock, as in TLS
 }
 
 // bufferedConn is a connection that is read through a buffer.

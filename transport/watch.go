@@ -40,6 +40,8 @@ func (s *lockService) Watch(r *pb.WatchRequest, stream pb.LockService_WatchServe
 	}
 	s.watches.Add(1)
 	defer s.watches.Add(-1)
+	c.call.conn.watches.Add(1)
+	defer c.call.conn.watches.Add(-1)
 	out := &pb.WatchResponse{Revision: from - 1}
 	ctx, stop := c.monitor(ctx, mayWatch)
 	defer stop()

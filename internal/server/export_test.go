@@ -6,6 +6,7 @@ import (
 
 	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // This file gives package server_test access to internals. Tests that use kit/rig must be in that
@@ -26,6 +27,7 @@ func (s *Server) Manager() *lease.Manager         { return s.manager }
 func (s *Server) PolicyHash() string              { return s.access.policy.Load().Hash() }
 func (s *Server) Ready(ctx context.Context) error { return s.ready(ctx) }
 func (s *Server) Store() *lease.Store             { return s.store }
+func (s *Server) Consumers() []*pb.Consumer       { return s.transport.Consumers() }
 func (s *Server) Usage() []metrics.Limit          { return s.usage() }
 
 // PollFiles reloads the files that have changed, as the periodic poll does.

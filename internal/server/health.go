@@ -56,6 +56,9 @@ func (s *Server) usage() []metrics.Limit {
 	return list
 }
 
+// isNearLimit has the threshold from which doctor reports a limit.
+func isNearLimit(l metrics.Limit) bool { return l.Most > 0 && float64(l.Used) >= 0.75*float64(l.Most) }
+
 // healthReport builds the response to a Health call. It includes the digest at log index
 // digestIndex, or the latest digest if that is 0.
 func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
@@ -66,6 +69,9 @@ func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	}
 	for _, u := range used {
 		out.Usage = append(out.Usage, &pb.Usage{Of: u.Of, Used: uint64(u.Used), Most: uint64(u.Most)})
+	}
+	if slices.ContainsFunc(used, isNearLimit) {
+		out.Consumers = s.transport.Consumers()
 	}
 	if d := s.data.Load(); d != nil && d.Size > 0 {
 		out.Disk = &pb.Disk{FreeBytes: d.Free, TotalBytes: d.Size}
@@ -93,6 +99,9 @@ func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	}
 	for _, token := range s.access.tokens.Expiries(16) {
 		out.Tokens = append(out.Tokens, &pb.TokenExpiry{Name: token.Name, ExpiresAt: timestamppb.New(token.Expires)})
+	}
+	for _, c := range s.transport.CertificateExpiries(16) {
+		out.ClientCertificates = append(out.ClientCertificates, &pb.CertificateExpiry{Principal: c.Principal, ExpiresAt: timestamppb.New(c.Expires)})
 	}
 	mistakes := slices.Concat(s.cfg.Mistakes, s.groupMistakes(), s.access.mistakes())
 	for _, mistake := range mistakes[:min(len(mistakes), 16)] {

@@ -32,6 +32,9 @@ func (s *Server) status() metrics.Status {
 	for _, token := range s.access.tokens.Expiries(100) {
 		out.Tokens = append(out.Tokens, metrics.Token(token))
 	}
+	for _, c := range s.transport.CertificateExpiries(100) {
+		out.ClientCertificates = append(out.ClientCertificates, metrics.ClientCertificate(c))
+	}
 	if caps := s.caps.Load(); caps != nil {
 		out.Caps = *caps
 	}

@@ -132,6 +132,7 @@ type Status struct {
 	Bytes     int64
 	Gaps      int // including clock steps
 	Recording bool
+	Shortened bool // the size limit has dropped entries that MaxAge would have kept
 }
 
 // Status returns the state after the latest write. It does not wait for the disk.
@@ -139,7 +140,7 @@ func (h *History) Status() Status {
 	p := h.progress.Load()
 	s := Status{Bytes: p.bytes, Recording: !p.failing && !p.InGap && !h.queue.isDropping()}
 	if p.open {
-		s.Since = h.reach(&p.meta)
+		s.Since, s.Shortened = h.reach(&p.meta), h.isShortened(&p.meta)
 		s.Gaps = len(overlapping(p.Gaps, s.Since, forever)) + len(overlapping(h.steps.allSteps(&p.meta), s.Since, forever))
 	}
 	return s
@@ -149,6 +150,8 @@ func (h *History) Status() Status {
 func (h *History) reach(m *meta) int64 {
 	return max(m.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
 }
+
+func (h *History) isShortened(m *meta) bool { return m.WasFull && h.reach(m) == m.Since }
 
 // maxCatchUp is how long a read waits for the recorder. It is below the clients' five-second
 // timeout per attempt.

@@ -270,6 +270,29 @@ func TestAgeLimit(t *testing.T) {
 	})
 }
 
+func TestShortenedOnlyBySizeLimit(t *testing.T) {
+	withRig(t, func(c *Config) { c.MaxAge, c.MaxBytes = time.Hour, MinBytes }, func(r *rig) {
+		check := func(when string, want bool) {
+			r.Helper()
+			if status, page := r.Status().Shortened, r.query(Query{Name: "a"}).Shortened; status != want || page != want {
+				r.Errorf("%s, the status is shortened: %t, and a page: %t; want %t", when, status, page, want)
+			}
+		}
+		r.churn(100, flushInterval, numbered)
+		check("while young", false)
+		r.churn(2000, flushInterval, func(i int) string { return numbered(i) + strings.Repeat("x", 300) })
+		check("when full", true)
+		r.restart()
+		check("after a restart", true)
+		r.pass(time.Hour - time.Duration(now()-r.Status().Since) + 1)
+		check("once the dropped entries are too old", false)
+		r.pass(2 * trimInterval)
+		r.cfg.MaxAge *= 100
+		r.restart()
+		check("after raising the age limit", false)
+	})
+}
+
 // checkTail requires the history to be complete from its start on, and returns its number of holds.
 func (r *rig) checkTail() int {
 	r.Helper()

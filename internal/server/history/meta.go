@@ -26,6 +26,8 @@ type meta struct {
 	// HasFailures means that the failures bucket is up to date. A release without one clears it likewise.
 	HasFailures   bool
 	FailuresSince int64 // failures that ended earlier may be missing
+	// WasFull means that the size limit, and not the age limit, has dropped the latest segment.
+	WasFull bool
 }
 
 func (m *meta) code(c *coder) {
@@ -45,6 +47,9 @@ func (m *meta) code(c *coder) {
 	if c.hasMore() {
 		c.flags(&m.HasFailures)
 		number(c, &m.FailuresSince)
+	}
+	if c.hasMore() {
+		c.flags(&m.WasFull)
 	}
 }
 

@@ -60,15 +60,23 @@ type Page struct {
 	Gaps    []Period // the last one ends at math.MaxInt64 if events are being missed now
 	Counted []Period // may include holds of the selected locks
 	Steps   []Period // a clock was stepped across each of them
+	// Shortened is as in Status. It is not set with a filter.
+	Shortened bool
 
 	firstSince int64
 }
 
 // RangeError reports a query for a time before the history's start.
-type RangeError struct{ Since int64 }
+type RangeError struct {
+	Since     int64
+	Shortened bool
+}
 
 func (e *RangeError) Error() string {
 	since := time.Unix(0, e.Since).Add(time.Second - 1).UTC().Format(time.RFC3339)
+	if e.Shortened {
+		since += ", because its size limit has dropped older entries"
+	}
 	return fmt.Sprintf("the lock history starts at %s; ask for a later time", since)
 }
 
@@ -86,14 +94,14 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 		}
 		page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
 		if page.Since = h.reach(&t.meta); q.Until < page.Since {
-			return page, &RangeError{page.Since}
+			return page, &RangeError{page.Since, h.isShortened(&t.meta)}
 		}
 		// After a failover, the next page can come from a member with a shorter history.
 		if page.firstSince = cmp.Or(q.firstSince, page.Since); t.Since > page.firstSince {
 			page.Gaps = overlapping([]Period{{From: page.firstSince, To: t.Since}}, q.Since, q.Until)
 		}
 		if q.Filter == 0 {
-			q.Since = max(q.Since, page.Since)
+			q.Since, page.Shortened = max(q.Since, page.Since), h.isShortened(&t.meta)
 		} else { // a failure outlasts its segment
 			q.Since = max(q.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
 		}

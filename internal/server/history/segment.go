@@ -131,6 +131,7 @@ func (f *file) makeRoom() error {
 	var tooSmall error
 	err := f.commit(0, func(t *txn) (err error) {
 		if key, _ := t.segments.Cursor().First(); key != nil {
+			t.WasFull = true
 			return t.drop(key)
 		}
 		tooSmall, t.InGap, t.Stamp, t.Gaps = errTooSmall, true, 0, nil
@@ -178,7 +179,10 @@ func (f *file) trim() error {
 		return err
 	})
 	for ; err == nil && len(expired) > 0; expired = expired[1:] {
-		err = f.commit(0, func(t *txn) error { return t.drop(expired[0]) })
+		err = f.commit(0, func(t *txn) error {
+			t.WasFull = false
+			return t.drop(expired[0])
+		})
 	}
 	for err == nil && f.size > f.cfg.MaxBytes && f.used() > f.cfg.MaxBytes*3/4 {
 		err = f.makeRoom()

@@ -48,6 +48,14 @@ type Status struct {
 	History   *History // nil if the node keeps none
 	// Writing is how long the disk write in progress has taken, or 0 if there is none.
 	Writing time.Duration
+
+	ClientCertificates []ClientCertificate
+}
+
+// ClientCertificate is a certificate that is in use although it expires soon or has expired.
+type ClientCertificate struct {
+	Principal string
+	Expires   time.Time
 }
 
 // Token is a bearer token that will expire, or that callers still present after its expiry.
@@ -109,6 +117,7 @@ type History struct {
 	Bytes     int64
 	Gaps      int
 	Recording bool
+	Shortened bool
 }
 
 // Metrics holds one server's metrics. It implements lease.Observer and transport.Observer. Its
@@ -256,7 +265,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(desc("expectation_unmet", help, "kind", "name", "cause"), boolToFloat(v.Cause != ""), v.Kind, v.Name, v.Cause)
 	}
 	for _, c := range s.Caps {
-		const help = "Leases or waiters of a principal that is being refused for that cap; absent otherwise. Only the leader reports this."
+		const help = "Leases, locks or waiters of a principal that is being refused for that cap; absent otherwise. Only the leader reports this."
 		gauge(desc("cap_reached", help, "principal", "cap", "owners"), float64(c.Used), c.Principal, c.Key, c.Owners)
 	}
 	for _, i := range s.Issuers {
@@ -267,6 +276,10 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 		const help = "Expiry time of a bearer token. An expired one is reported only while callers still present it."
 		gauge(desc("token_expiry_timestamp_seconds", help, "token"), float64(t.Expires.Unix()), t.Name)
 	}
+	for _, c := range s.ClientCertificates {
+		const help = "Expiry time of a client certificate that is in use although it expires soon or has expired."
+		gauge(desc("client_certificate_expiry_timestamp_seconds", help, "principal"), float64(c.Expires.Unix()), c.Principal)
+	}
 	for _, l := range s.Limits {
 		if l.Most > 0 {
 			gauge(desc("limit_used_ratio", "Fraction of a limit that is in use, from 0 to 1.", "limit"), float64(l.Used)/float64(l.Most), l.Of)
@@ -276,6 +289,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 		gauge(desc("history_bytes", "Size of the lock history file."), float64(h.Bytes))
 		gauge(desc("history_gaps", "Gaps in the lock history, including clock steps."), float64(h.Gaps))
 		gauge(desc("history_recording", "1 if the lock history is being recorded; 0 while it is missing events."), boolToFloat(h.Recording))
+		gauge(desc("history_shortened", "1 if the size limit has dropped entries that the age limit would have kept."), boolToFloat(h.Shortened))
 		if h.Since != 0 {
 			gauge(desc("history_start_timestamp_seconds", "Earliest time that the lock history covers."), float64(h.Since)/1e9)
 		}

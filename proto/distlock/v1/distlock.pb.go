@@ -1678,6 +1678,7 @@ type ListRequest struct {
 	Consistency Consistency `protobuf:"varint,4,opt,name=consistency,proto3,enum=distlock.v1.Consistency" json:"consistency,omitempty"`
 	// Returns only locks with a holder or waiter that matches both owner and principal.
 	// An empty value matches anything. A filtered page may be empty without being the last.
+	// A lock also matches the grant whose minimum hold time keeps it closed.
 	Owner     string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Principal string `protobuf:"bytes,6,opt,name=principal,proto3" json:"principal,omitempty"`
 	// Returns only locks that have waiters. The cost does not depend on the other locks.
@@ -3539,7 +3540,9 @@ type HistoryResponse struct {
 	ClosedPeriods []*HistoryClosedPeriod `protobuf:"bytes,6,rep,name=closed_periods,json=closedPeriods,proto3" json:"closed_periods,omitempty"`
 	// The filter that the server has applied. With a filter, since is the time from which
 	// the result is complete, and entries can be older.
-	Filter        HistoryFilter `protobuf:"varint,7,opt,name=filter,proto3,enum=distlock.v1.HistoryFilter" json:"filter,omitempty"`
+	Filter HistoryFilter `protobuf:"varint,7,opt,name=filter,proto3,enum=distlock.v1.HistoryFilter" json:"filter,omitempty"`
+	// As in HistoryStatus. It is not set with a filter.
+	Shortened     bool `protobuf:"varint,8,opt,name=shortened,proto3" json:"shortened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3621,6 +3624,13 @@ func (x *HistoryResponse) GetFilter() HistoryFilter {
 		return x.Filter
 	}
 	return HistoryFilter_HISTORY_FILTER_UNSPECIFIED
+}
+
+func (x *HistoryResponse) GetShortened() bool {
+	if x != nil {
+		return x.Shortened
+	}
+	return false
 }
 
 // HistoryClosedPeriod is a period in which a minimum hold time kept a lock closed. It
@@ -5779,7 +5789,9 @@ type HistoryStatus struct {
 	// The number of periods in which the node missed events or a clock was stepped.
 	Gaps uint32 `protobuf:"varint,3,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// False while the node is missing events.
-	Recording     bool `protobuf:"varint,4,opt,name=recording,proto3" json:"recording,omitempty"`
+	Recording bool `protobuf:"varint,4,opt,name=recording,proto3" json:"recording,omitempty"`
+	// Its size limit has dropped entries that its age limit would have kept.
+	Shortened     bool `protobuf:"varint,5,opt,name=shortened,proto3" json:"shortened,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5838,6 +5850,13 @@ func (x *HistoryStatus) GetGaps() uint32 {
 func (x *HistoryStatus) GetRecording() bool {
 	if x != nil {
 		return x.Recording
+	}
+	return false
+}
+
+func (x *HistoryStatus) GetShortened() bool {
+	if x != nil {
+		return x.Shortened
 	}
 	return false
 }
@@ -6201,9 +6220,15 @@ type HealthResponse struct {
 	Mistakes []string `protobuf:"bytes,14,rep,name=mistakes,proto3" json:"mistakes,omitempty"`
 	// Up to 16 bearer tokens that will expire, or that callers have presented to this node after
 	// their expiry in the last 26 hours. The earliest is first.
-	Tokens        []*TokenExpiry `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tokens []*TokenExpiry `protobuf:"bytes,15,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	// The three largest consumers of each resource, largest first. Empty unless 75% of a limit
+	// is in use. On a large server, the list can be up to a minute old.
+	Consumers []*Consumer `protobuf:"bytes,16,rep,name=consumers,proto3" json:"consumers,omitempty"`
+	// Up to 16 client certificates that are in use on this node although they expire soon or
+	// have expired. The earliest is first.
+	ClientCertificates []*CertificateExpiry `protobuf:"bytes,17,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *HealthResponse) Reset() {
@@ -6341,6 +6366,162 @@ func (x *HealthResponse) GetTokens() []*TokenExpiry {
 	return nil
 }
 
+func (x *HealthResponse) GetConsumers() []*Consumer {
+	if x != nil {
+		return x.Consumers
+	}
+	return nil
+}
+
+func (x *HealthResponse) GetClientCertificates() []*CertificateExpiry {
+	if x != nil {
+		return x.ClientCertificates
+	}
+	return nil
+}
+
+// Consumer is a principal that uses much of a resource. Clients without authentication are
+// named by their owner instead, or by their address for connections, calls and watches.
+type Consumer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The resource: leases, locks, closed locks (the locks that only a minimum hold time keeps),
+	// waiters, memory (estimated bytes), connections, HTTP connections, calls or watches.
+	Of        string `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
+	Used      uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	Principal string `protobuf:"bytes,3,opt,name=principal,proto3" json:"principal,omitempty"`
+	Owner     string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	// It stands for all owners that begin with owner, such as the processes of one host.
+	OwnerIsPrefix bool   `protobuf:"varint,5,opt,name=owner_is_prefix,json=ownerIsPrefix,proto3" json:"owner_is_prefix,omitempty"`
+	Address       string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Consumer) Reset() {
+	*x = Consumer{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Consumer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Consumer) ProtoMessage() {}
+
+func (x *Consumer) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
+func (*Consumer) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *Consumer) GetOf() string {
+	if x != nil {
+		return x.Of
+	}
+	return ""
+}
+
+func (x *Consumer) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *Consumer) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *Consumer) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Consumer) GetOwnerIsPrefix() bool {
+	if x != nil {
+		return x.OwnerIsPrefix
+	}
+	return false
+}
+
+func (x *Consumer) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// CertificateExpiry is the time from which a principal's client certificate is rejected.
+type CertificateExpiry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Principal     string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
+	ExpiresAt     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CertificateExpiry) Reset() {
+	*x = CertificateExpiry{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CertificateExpiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CertificateExpiry) ProtoMessage() {}
+
+func (x *CertificateExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CertificateExpiry.ProtoReflect.Descriptor instead.
+func (*CertificateExpiry) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *CertificateExpiry) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *CertificateExpiry) GetExpiresAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpiresAt
+	}
+	return nil
+}
+
 // TokenExpiry is the time from which callers with a bearer token are rejected.
 type TokenExpiry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6353,7 +6534,7 @@ type TokenExpiry struct {
 
 func (x *TokenExpiry) Reset() {
 	*x = TokenExpiry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6365,7 +6546,7 @@ func (x *TokenExpiry) String() string {
 func (*TokenExpiry) ProtoMessage() {}
 
 func (x *TokenExpiry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6378,7 +6559,7 @@ func (x *TokenExpiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenExpiry.ProtoReflect.Descriptor instead.
 func (*TokenExpiry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TokenExpiry) GetName() string {
@@ -6400,7 +6581,7 @@ func (x *TokenExpiry) GetExpiresAt() *timestamppb.Timestamp {
 type CapReached struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Principal string                 `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
-	// The key in the policy: max-leases or max-waiters.
+	// The key in the policy: max-leases, max-locks or max-waiters.
 	Cap  string `protobuf:"bytes,2,opt,name=cap,proto3" json:"cap,omitempty"`
 	Used uint64 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
 	Most uint64 `protobuf:"varint,4,opt,name=most,proto3" json:"most,omitempty"`
@@ -6414,7 +6595,7 @@ type CapReached struct {
 
 func (x *CapReached) Reset() {
 	*x = CapReached{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6607,7 @@ func (x *CapReached) String() string {
 func (*CapReached) ProtoMessage() {}
 
 func (x *CapReached) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6620,7 @@ func (x *CapReached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapReached.ProtoReflect.Descriptor instead.
 func (*CapReached) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CapReached) GetPrincipal() string {
@@ -6484,7 +6665,7 @@ func (x *CapReached) GetRefused() uint64 {
 	return 0
 }
 
-// OwnerUsage is an owner's part of a principal's leases or waiters.
+// OwnerUsage is an owner's part of a principal's leases, locks or waiters.
 type OwnerUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Owner         string                 `protobuf:"bytes,1,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -6495,7 +6676,7 @@ type OwnerUsage struct {
 
 func (x *OwnerUsage) Reset() {
 	*x = OwnerUsage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6688,7 @@ func (x *OwnerUsage) String() string {
 func (*OwnerUsage) ProtoMessage() {}
 
 func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6701,7 @@ func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerUsage.ProtoReflect.Descriptor instead.
 func (*OwnerUsage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *OwnerUsage) GetOwner() string {
@@ -6554,7 +6735,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6747,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6760,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Issuer) GetName() string {
@@ -6620,8 +6801,8 @@ func (x *Issuer) GetTrouble() string {
 // Usage reports how much of a limited resource is in use.
 type Usage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The resource: leases, locks, waiters, commands, connections, HTTP connections,
-	// calls, or files (open file descriptors).
+	// The resource: leases, locks, waiters, MiB of state, commands, connections,
+	// HTTP connections, calls, or files (open file descriptors).
 	Of            string `protobuf:"bytes,1,opt,name=of,proto3" json:"of,omitempty"`
 	Used          uint64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	Most          uint64 `protobuf:"varint,3,opt,name=most,proto3" json:"most,omitempty"`
@@ -6631,7 +6812,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6643,7 +6824,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,7 +6837,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Usage) GetOf() string {
@@ -6696,7 +6877,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6708,7 +6889,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6721,7 +6902,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -6773,7 +6954,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +6966,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +6979,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Certificate) GetTo() string {
@@ -6830,7 +7011,7 @@ type ExpectationsRequest struct {
 
 func (x *ExpectationsRequest) Reset() {
 	*x = ExpectationsRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6842,7 +7023,7 @@ func (x *ExpectationsRequest) String() string {
 func (*ExpectationsRequest) ProtoMessage() {}
 
 func (x *ExpectationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6855,7 +7036,7 @@ func (x *ExpectationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectationsRequest.ProtoReflect.Descriptor instead.
 func (*ExpectationsRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 type ExpectationsResponse struct {
@@ -6868,7 +7049,7 @@ type ExpectationsResponse struct {
 
 func (x *ExpectationsResponse) Reset() {
 	*x = ExpectationsResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6880,7 +7061,7 @@ func (x *ExpectationsResponse) String() string {
 func (*ExpectationsResponse) ProtoMessage() {}
 
 func (x *ExpectationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6893,7 +7074,7 @@ func (x *ExpectationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectationsResponse.ProtoReflect.Descriptor instead.
 func (*ExpectationsResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExpectationsResponse) GetVerdicts() []*Verdict {
@@ -6928,7 +7109,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7121,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7134,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Verdict) GetKind() string {
@@ -7020,7 +7201,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7032,7 +7213,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7045,7 +7226,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 type WhoAmIResponse struct {
@@ -7064,7 +7245,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7076,7 +7257,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7089,7 +7270,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -7134,7 +7315,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7146,7 +7327,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7340,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -7197,7 +7378,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7209,7 +7390,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7222,7 +7403,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -7255,7 +7436,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7448,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7461,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -7299,7 +7480,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +7492,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +7505,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -7342,7 +7523,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7354,7 +7535,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7367,7 +7548,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
 }
 
 type RemoveMemberRequest struct {
@@ -7379,7 +7560,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7572,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,7 +7585,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -7422,7 +7603,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7434,7 +7615,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7447,7 +7628,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{86}
 }
 
 type TransferLeadershipRequest struct {
@@ -7460,7 +7641,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7472,7 +7653,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7485,7 +7666,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -7504,7 +7685,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7516,7 +7697,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7529,7 +7710,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{86}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -7547,7 +7728,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7559,7 +7740,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7572,7 +7753,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{87}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{89}
 }
 
 type BackupResponse struct {
@@ -7585,7 +7766,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7597,7 +7778,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7610,7 +7791,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{88}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -7641,7 +7822,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[94]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7834,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[94]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7732,7 +7913,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[95]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7744,7 +7925,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[95]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8103,7 +8284,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12:\n" +
 	"\vconsistency\x18\b \x01(\x0e2\x18.distlock.v1.ConsistencyR\vconsistency\x122\n" +
-	"\x06filter\x18\t \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\"\xe3\x02\n" +
+	"\x06filter\x18\t \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\"\x81\x03\n" +
 	"\x0fHistoryResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.distlock.v1.HistoryEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
@@ -8111,7 +8292,8 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x04gaps\x18\x04 \x03(\v2\x17.distlock.v1.HistoryGapR\x04gaps\x12\x17\n" +
 	"\anode_id\x18\x05 \x01(\tR\x06nodeId\x12G\n" +
 	"\x0eclosed_periods\x18\x06 \x03(\v2 .distlock.v1.HistoryClosedPeriodR\rclosedPeriods\x122\n" +
-	"\x06filter\x18\a \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\"\xd6\x03\n" +
+	"\x06filter\x18\a \x01(\x0e2\x1a.distlock.v1.HistoryFilterR\x06filter\x12\x1c\n" +
+	"\tshortened\x18\b \x01(\bR\tshortened\"\xd6\x03\n" +
 	"\x13HistoryClosedPeriod\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x19\n" +
@@ -8324,12 +8506,13 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\bvariants\x18\x02 \x03(\v2\x1b.distlock.v1.SettingVariantR\bvariants\"@\n" +
 	"\x0eSettingVariant\x12\x18\n" +
 	"\amembers\x18\x01 \x03(\tR\amembers\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\x89\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xa7\x01\n" +
 	"\rHistoryStatus\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x12\n" +
 	"\x04gaps\x18\x03 \x01(\rR\x04gaps\x12\x1c\n" +
-	"\trecording\x18\x04 \x01(\bR\trecording\"g\n" +
+	"\trecording\x18\x04 \x01(\bR\trecording\x12\x1c\n" +
+	"\tshortened\x18\x05 \x01(\bR\tshortened\"g\n" +
 	"\x04Term\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x123\n" +
@@ -8356,7 +8539,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\x12\x18\n" +
 	"\atrouble\x18\f \x01(\tR\atrouble\"2\n" +
 	"\rHealthRequest\x12!\n" +
-	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x95\x05\n" +
+	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x9b\x06\n" +
 	"\x0eHealthResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -8373,7 +8556,20 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\rrefused_locks\x18\f \x03(\v2\x15.distlock.v1.RefusalsR\frefusedLocks\x12D\n" +
 	"\x12refused_principals\x18\r \x03(\v2\x15.distlock.v1.RefusalsR\x11refusedPrincipals\x12\x1a\n" +
 	"\bmistakes\x18\x0e \x03(\tR\bmistakes\x120\n" +
-	"\x06tokens\x18\x0f \x03(\v2\x18.distlock.v1.TokenExpiryR\x06tokens\"\\\n" +
+	"\x06tokens\x18\x0f \x03(\v2\x18.distlock.v1.TokenExpiryR\x06tokens\x123\n" +
+	"\tconsumers\x18\x10 \x03(\v2\x15.distlock.v1.ConsumerR\tconsumers\x12O\n" +
+	"\x13client_certificates\x18\x11 \x03(\v2\x1e.distlock.v1.CertificateExpiryR\x12clientCertificates\"\xa4\x01\n" +
+	"\bConsumer\x12\x0e\n" +
+	"\x02of\x18\x01 \x01(\tR\x02of\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +
+	"\tprincipal\x18\x03 \x01(\tR\tprincipal\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12&\n" +
+	"\x0fowner_is_prefix\x18\x05 \x01(\bR\rownerIsPrefix\x12\x18\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\"l\n" +
+	"\x11CertificateExpiry\x12\x1c\n" +
+	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x129\n" +
+	"\n" +
+	"expires_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\texpiresAt\"\\\n" +
 	"\vTokenExpiry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\n" +
@@ -8531,7 +8727,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -8606,247 +8802,252 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Member)(nil),                     // 70: distlock.v1.Member
 	(*HealthRequest)(nil),              // 71: distlock.v1.HealthRequest
 	(*HealthResponse)(nil),             // 72: distlock.v1.HealthResponse
-	(*TokenExpiry)(nil),                // 73: distlock.v1.TokenExpiry
-	(*CapReached)(nil),                 // 74: distlock.v1.CapReached
-	(*OwnerUsage)(nil),                 // 75: distlock.v1.OwnerUsage
-	(*Issuer)(nil),                     // 76: distlock.v1.Issuer
-	(*Usage)(nil),                      // 77: distlock.v1.Usage
-	(*Disk)(nil),                       // 78: distlock.v1.Disk
-	(*Certificate)(nil),                // 79: distlock.v1.Certificate
-	(*ExpectationsRequest)(nil),        // 80: distlock.v1.ExpectationsRequest
-	(*ExpectationsResponse)(nil),       // 81: distlock.v1.ExpectationsResponse
-	(*Verdict)(nil),                    // 82: distlock.v1.Verdict
-	(*WhoAmIRequest)(nil),              // 83: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 84: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 85: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 86: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 87: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 88: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 89: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 90: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 91: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 92: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 93: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 94: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 95: distlock.v1.BackupResponse
-	nil,                                // 96: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 97: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 98: distlock.v1.Holder.MetadataEntry
-	nil,                                // 99: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 100: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 101: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 102: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 103: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 104: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 105: google.protobuf.Timestamp
+	(*Consumer)(nil),                   // 73: distlock.v1.Consumer
+	(*CertificateExpiry)(nil),          // 74: distlock.v1.CertificateExpiry
+	(*TokenExpiry)(nil),                // 75: distlock.v1.TokenExpiry
+	(*CapReached)(nil),                 // 76: distlock.v1.CapReached
+	(*OwnerUsage)(nil),                 // 77: distlock.v1.OwnerUsage
+	(*Issuer)(nil),                     // 78: distlock.v1.Issuer
+	(*Usage)(nil),                      // 79: distlock.v1.Usage
+	(*Disk)(nil),                       // 80: distlock.v1.Disk
+	(*Certificate)(nil),                // 81: distlock.v1.Certificate
+	(*ExpectationsRequest)(nil),        // 82: distlock.v1.ExpectationsRequest
+	(*ExpectationsResponse)(nil),       // 83: distlock.v1.ExpectationsResponse
+	(*Verdict)(nil),                    // 84: distlock.v1.Verdict
+	(*WhoAmIRequest)(nil),              // 85: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 86: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 87: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 88: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 89: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 90: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 91: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 92: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 93: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 94: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 95: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 96: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 97: distlock.v1.BackupResponse
+	nil,                                // 98: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 99: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 100: distlock.v1.Holder.MetadataEntry
+	nil,                                // 101: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 102: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 103: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 104: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 105: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 106: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 107: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	104, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	104, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	104, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	96,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	104, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	104, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	106, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	106, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	106, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	98,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	106, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	106, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	9,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	104, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	106, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	10,  // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	105, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	104, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	107, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	106, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
 	13,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
-	97,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	104, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	104, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	99,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	106, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	106, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	27,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	28,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	104, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	104, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	106, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	106, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	26,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
-	105, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
-	105, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	107, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	107, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
 	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	105, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	98,  // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	104, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	107, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	100, // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	106, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	18,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	104, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	104, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	106, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	106, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	105, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	99,  // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	107, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	101, // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	31,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	105, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	107, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	5,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	104, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	106, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	18,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	104, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	106, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	32,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	104, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	104, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	106, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	106, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	18,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	39,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	6,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	105, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	104, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	104, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	107, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	106, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	106, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
 	13,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
-	105, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	105, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	105, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	107, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	107, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	107, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	4,   // 65: distlock.v1.HistoryRequest.filter:type_name -> distlock.v1.HistoryFilter
 	43,  // 66: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	105, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	107, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
 	46,  // 68: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	42,  // 69: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
 	4,   // 70: distlock.v1.HistoryResponse.filter:type_name -> distlock.v1.HistoryFilter
-	105, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	105, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	104, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	107, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	107, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	106, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
 	2,   // 74: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
 	1,   // 75: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	105, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	105, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	105, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	104, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	107, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	107, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	107, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	106, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
 	45,  // 80: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 81: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
 	44,  // 82: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
 	13,  // 83: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
-	105, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	105, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	105, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	104, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	100, // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	104, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	101, // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	102, // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	107, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	107, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	107, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	106, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	102, // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	106, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	103, // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	104, // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
 	2,   // 92: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
 	0,   // 93: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 94: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
 	0,   // 95: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 96: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	104, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	104, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	103, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	105, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	106, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	106, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	105, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	107, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
 	9,   // 101: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
 	2,   // 102: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	105, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	107, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
 	60,  // 104: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
 	61,  // 105: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
 	27,  // 106: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
 	28,  // 107: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	104, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	104, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	106, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	106, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
 	70,  // 110: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	105, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	107, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
 	69,  // 112: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
 	68,  // 113: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
 	67,  // 114: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
 	64,  // 115: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
 	65,  // 116: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
 	66,  // 117: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	105, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	105, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	105, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	105, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	104, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	104, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	105, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	77,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	78,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	79,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	76,  // 128: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	74,  // 129: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
+	107, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	107, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	107, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	107, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	106, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	106, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	107, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	79,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	80,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	81,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	78,  // 128: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	76,  // 129: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
 	26,  // 130: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
 	26,  // 131: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
-	73,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
-	105, // 133: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
-	75,  // 134: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
-	104, // 135: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	104, // 136: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	105, // 137: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	105, // 138: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
-	82,  // 139: distlock.v1.ExpectationsResponse.verdicts:type_name -> distlock.v1.Verdict
-	105, // 140: distlock.v1.Verdict.last_success_at:type_name -> google.protobuf.Timestamp
-	85,  // 141: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	105, // 142: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	104, // 143: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	59,  // 144: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	51,  // 145: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	18,  // 146: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	104, // 147: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	59,  // 148: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	7,   // 149: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	11,  // 150: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	19,  // 151: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	21,  // 152: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	29,  // 153: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	23,  // 154: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	33,  // 155: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	35,  // 156: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	14,  // 157: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	16,  // 158: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	37,  // 159: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	40,  // 160: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	80,  // 161: distlock.v1.LockService.Expectations:input_type -> distlock.v1.ExpectationsRequest
-	47,  // 162: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	49,  // 163: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	52,  // 164: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	54,  // 165: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	56,  // 166: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	62,  // 167: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	71,  // 168: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	83,  // 169: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	86,  // 170: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	88,  // 171: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	90,  // 172: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	92,  // 173: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	94,  // 174: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	8,   // 175: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	12,  // 176: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	20,  // 177: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	22,  // 178: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	30,  // 179: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	24,  // 180: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	34,  // 181: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	36,  // 182: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	15,  // 183: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	17,  // 184: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	38,  // 185: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	41,  // 186: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	81,  // 187: distlock.v1.LockService.Expectations:output_type -> distlock.v1.ExpectationsResponse
-	48,  // 188: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	50,  // 189: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	53,  // 190: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	55,  // 191: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	57,  // 192: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	63,  // 193: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	72,  // 194: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	84,  // 195: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	87,  // 196: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	89,  // 197: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	91,  // 198: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	93,  // 199: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	95,  // 200: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	175, // [175:201] is the sub-list for method output_type
-	149, // [149:175] is the sub-list for method input_type
-	149, // [149:149] is the sub-list for extension type_name
-	149, // [149:149] is the sub-list for extension extendee
-	0,   // [0:149] is the sub-list for field type_name
+	75,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
+	73,  // 133: distlock.v1.HealthResponse.consumers:type_name -> distlock.v1.Consumer
+	74,  // 134: distlock.v1.HealthResponse.client_certificates:type_name -> distlock.v1.CertificateExpiry
+	107, // 135: distlock.v1.CertificateExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	107, // 136: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	77,  // 137: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
+	106, // 138: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	106, // 139: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	107, // 140: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	107, // 141: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	84,  // 142: distlock.v1.ExpectationsResponse.verdicts:type_name -> distlock.v1.Verdict
+	107, // 143: distlock.v1.Verdict.last_success_at:type_name -> google.protobuf.Timestamp
+	87,  // 144: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	107, // 145: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	106, // 146: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	59,  // 147: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	51,  // 148: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	18,  // 149: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	106, // 150: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	59,  // 151: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	7,   // 152: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	11,  // 153: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	19,  // 154: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	21,  // 155: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	29,  // 156: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	23,  // 157: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	33,  // 158: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	35,  // 159: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	14,  // 160: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	16,  // 161: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	37,  // 162: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	40,  // 163: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	82,  // 164: distlock.v1.LockService.Expectations:input_type -> distlock.v1.ExpectationsRequest
+	47,  // 165: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	49,  // 166: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	52,  // 167: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	54,  // 168: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	56,  // 169: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	62,  // 170: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	71,  // 171: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	85,  // 172: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	88,  // 173: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	90,  // 174: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	92,  // 175: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	94,  // 176: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	96,  // 177: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	8,   // 178: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	12,  // 179: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	20,  // 180: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	22,  // 181: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	30,  // 182: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	24,  // 183: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	34,  // 184: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	36,  // 185: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	15,  // 186: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	17,  // 187: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	38,  // 188: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	41,  // 189: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	83,  // 190: distlock.v1.LockService.Expectations:output_type -> distlock.v1.ExpectationsResponse
+	48,  // 191: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	50,  // 192: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	53,  // 193: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	55,  // 194: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	57,  // 195: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	63,  // 196: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	72,  // 197: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	86,  // 198: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	89,  // 199: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	91,  // 200: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	93,  // 201: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	95,  // 202: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	97,  // 203: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	178, // [178:204] is the sub-list for method output_type
+	152, // [152:178] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -8860,7 +9061,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   97,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

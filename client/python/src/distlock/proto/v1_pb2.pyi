@@ -186,6 +186,14 @@ class Certificate(_message.Message):
     to: str
     def __init__(self, to: _Optional[str] = ..., ends: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., **kwargs) -> None: ...
 
+class CertificateExpiry(_message.Message):
+    __slots__ = ["expires_at", "principal"]
+    EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    expires_at: _timestamp_pb2.Timestamp
+    principal: str
+    def __init__(self, principal: _Optional[str] = ..., expires_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
 class CheckTokenRequest(_message.Message):
     __slots__ = ["name", "token"]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -207,6 +215,22 @@ class CheckTokenResponse(_message.Message):
     live: bool
     recall: Recall
     def __init__(self, live: bool = ..., current_token: _Optional[int] = ..., last_token: _Optional[int] = ..., floor: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ...) -> None: ...
+
+class Consumer(_message.Message):
+    __slots__ = ["address", "of", "owner", "owner_is_prefix", "principal", "used"]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    OF_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    OWNER_IS_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    USED_FIELD_NUMBER: _ClassVar[int]
+    address: str
+    of: str
+    owner: str
+    owner_is_prefix: bool
+    principal: str
+    used: int
+    def __init__(self, of: _Optional[str] = ..., used: _Optional[int] = ..., principal: _Optional[str] = ..., owner: _Optional[str] = ..., owner_is_prefix: bool = ..., address: _Optional[str] = ...) -> None: ...
 
 class Disk(_message.Message):
     __slots__ = ["free_bytes", "sync_median", "sync_p99", "syncs", "total_bytes"]
@@ -391,9 +415,11 @@ class HealthRequest(_message.Message):
     def __init__(self, digest_index: _Optional[int] = ...) -> None: ...
 
 class HealthResponse(_message.Message):
-    __slots__ = ["caps", "certificates", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
+    __slots__ = ["caps", "certificates", "client_certificates", "consumers", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
     CAPS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     DIGEST_BEGUN_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     DIGEST_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -409,6 +435,8 @@ class HealthResponse(_message.Message):
     USAGE_FIELD_NUMBER: _ClassVar[int]
     caps: _containers.RepeatedCompositeFieldContainer[CapReached]
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
+    client_certificates: _containers.RepeatedCompositeFieldContainer[CertificateExpiry]
+    consumers: _containers.RepeatedCompositeFieldContainer[Consumer]
     digest: str
     digest_begun: int
     digest_index: int
@@ -422,7 +450,7 @@ class HealthResponse(_message.Message):
     time: _timestamp_pb2.Timestamp
     tokens: _containers.RepeatedCompositeFieldContainer[TokenExpiry]
     usage: _containers.RepeatedCompositeFieldContainer[Usage]
-    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[CertificateExpiry, _Mapping]]] = ...) -> None: ...
 
 class HeldLock(_message.Message):
     __slots__ = ["floor", "name", "slots"]
@@ -567,13 +595,14 @@ class HistoryRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
-    __slots__ = ["closed_periods", "entries", "filter", "gaps", "next_page_token", "node_id", "since"]
+    __slots__ = ["closed_periods", "entries", "filter", "gaps", "next_page_token", "node_id", "shortened", "since"]
     CLOSED_PERIODS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     GAPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    SHORTENED_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     closed_periods: _containers.RepeatedCompositeFieldContainer[HistoryClosedPeriod]
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
@@ -581,20 +610,23 @@ class HistoryResponse(_message.Message):
     gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
     next_page_token: str
     node_id: str
+    shortened: bool
     since: _timestamp_pb2.Timestamp
-    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., shortened: bool = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
-    __slots__ = ["bytes", "gaps", "recording", "since"]
+    __slots__ = ["bytes", "gaps", "recording", "shortened", "since"]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     GAPS_FIELD_NUMBER: _ClassVar[int]
     RECORDING_FIELD_NUMBER: _ClassVar[int]
+    SHORTENED_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     bytes: int
     gaps: int
     recording: bool
+    shortened: bool
     since: _timestamp_pb2.Timestamp
-    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., bytes: _Optional[int] = ..., gaps: _Optional[int] = ..., recording: bool = ...) -> None: ...
+    def __init__(self, since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., bytes: _Optional[int] = ..., gaps: _Optional[int] = ..., recording: bool = ..., shortened: bool = ...) -> None: ...
 
 class Hold(_message.Message):
     __slots__ = ["granted_at", "hold_at_most", "lease_id", "locks", "mode", "permits", "request_id", "token", "ttl"]
