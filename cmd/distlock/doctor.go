@@ -102,6 +102,9 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 			if f.Do != "" {
 				writeWrapped(w, "           > ", output.Printable(f.Do))
 			}
+			if f.Run != "" { // not wrapped, so that it can be copied
+				fmt.Fprintln(w, "            ", f.Run)
+			}
 		}
 	}
 	if len(fine) > 0 {

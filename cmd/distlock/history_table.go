@@ -175,13 +175,24 @@ func (v periodView) row(e historyRow) (cells []string, warning string) {
 }
 
 func (v periodView) footer(summary historyResult, isEmpty bool) (text string) {
-	if isEmpty {
+	switch {
+	case isEmpty && summary.Shortened:
+		text = "no holds or waits for " + v.subject() + " in what is left of the history\n"
+	case isEmpty:
 		text = "no holds or waits recorded for " + v.subject() + "\n"
 	}
 	if !summary.sinceTooEarly {
-		text += fmt.Sprintf("the history of %s starts at %s\n", output.Printable(summary.NodeID), cmdline.LocalTime(summary.Since))
+		text += fmt.Sprintf("the history of %s starts at %s%s\n", output.Printable(summary.NodeID), cmdline.LocalTime(summary.Since), summary.startCause())
 	}
 	return text
+}
+
+// startCause continues a sentence about the start of the history, if that is later than its age limit requires.
+func (r historyResult) startCause() string {
+	if r.Shortened {
+		return ", because its size limit has dropped older entries"
+	}
+	return ""
 }
 
 // instantView lists each lock's closed period, holders and waiters during the time of --at. A
@@ -281,7 +292,8 @@ func writeSection(w io.Writer, title string, incomplete bool, columns []output.C
 func (r historyResult) warnings() (list []string) {
 	node := output.Printable(r.NodeID)
 	if r.sinceTooEarly {
-		list = append(list, fmt.Sprintf("the history of %s starts at %s, after the requested time; earlier holds are missing", node, cmdline.LocalTime(r.Since)))
+		const format = "the history of %s starts at %s, after the requested time; earlier holds are missing%s"
+		list = append(list, fmt.Sprintf(format, node, cmdline.LocalTime(r.Since), r.startCause()))
 	}
 	for _, g := range r.Gaps {
 		period := fmt.Sprintf("from %s to %s", cmdline.LocalTime(g.Since), cmdline.LocalTime(g.Until))
@@ -466,6 +478,9 @@ func describeHistory(s client.Status) string {
 	text := fmt.Sprintf("history of %s: since %s, %.2f MiB, %s", node, cmdline.LocalTime(h.Since), float64(h.Bytes)/(1<<20), output.Pluralize(h.Gaps, "gap"))
 	if h.Since.IsZero() {
 		text = fmt.Sprintf("history of %s: its file is not open", node)
+	}
+	if h.Shortened {
+		text += "; shortened by its size limit"
 	}
 	if !h.Recording {
 		text += "; NOT RECORDING"

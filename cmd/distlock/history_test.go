@@ -50,6 +50,16 @@ func checkText(t *testing.T, got, want string) {
 	}
 }
 
+func TestShortenedHistoryDoesNotDenyHolds(t *testing.T) {
+	for _, sinceTooEarly := range []bool{false, true} {
+		var out strings.Builder
+		historyResult{History: client.History{Since: second(0), Shortened: true}, sinceTooEarly: sinceTooEarly}.showPeriod(&out, "job", second(1))
+		if text := out.String(); strings.Contains(text, "recorded") || !strings.Contains(text, "size limit") {
+			t.Errorf("output = %q, want it to name the size limit, and not to say that nothing was recorded", text)
+		}
+	}
+}
+
 func TestShowPeriod(t *testing.T) {
 	useZone(t, "Asia/Tokyo")
 	ann := []client.HistoryHolder{{Token: 1, Owner: "ann"}}

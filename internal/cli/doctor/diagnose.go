@@ -35,7 +35,8 @@ type Finding struct {
 	Check  string `json:"check"`
 	Result Result `json:"result"`
 	Says   string `json:"says"`
-	Do     string `json:"do"` // "" if no action is needed
+	Do     string `json:"do"`            // "" if no action is needed
+	Run    string `json:"run,omitempty"` // a command that Do refers to; it has only printable characters
 }
 
 // Cluster is the About value of findings that concern the whole cluster.
@@ -53,7 +54,7 @@ func (r *Report) Worst() Result {
 }
 
 func (r *Report) add(result Result, about, check, advice, format string, args ...any) {
-	r.Findings = append(r.Findings, Finding{about, check, result, fmt.Sprintf(format, args...), advice})
+	r.Findings = append(r.Findings, Finding{About: about, Check: check, Result: result, Says: fmt.Sprintf(format, args...), Do: advice})
 }
 
 // Thresholds for the checks.
@@ -350,9 +351,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	if s.Status.InMemory {
 		r.add(Hint, node, "disk", "start it with --data-dir unless this is a test", "it stores nothing on disk, so a restart loses all locks")
 	}
-	if history := s.Status.History; history != nil && !history.Recording {
-		r.add(Hint, node, "history", "see its log for the cause; locks are unaffected", "its lock history is not being recorded")
-	}
+	r.checkHistory(node, s.Status.History, now)
 	if h == nil {
 		return
 	}
@@ -395,30 +394,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 			r.add(Fine, node, "fsync", "", "%s", took)
 		}
 	}
-	var low []string
-	for _, u := range h.Usage {
-		percent := int(float64(u.Used) * 100 / float64(max(u.Most, 1)))
-		if percent < usageHint {
-			low = append(low, fmt.Sprintf("%s %d %%", u.Of, percent))
-			continue
-		}
-		result, do := Hint, "look for clients that use too many, or raise --max-"+u.Of
-		if percent >= usageCritical {
-			result = Wrong
-		}
-		switch u.Of {
-		case "files":
-			do = "raise the open file limit (ulimit -n)"
-		case "HTTP connections":
-			do = "look for clients that use too many, or raise --max-connections and the open file limit"
-		case "commands": // commands waiting for the log
-			do = "give the server a faster disk or CPU, or reduce the load"
-		}
-		r.add(result, node, "limits", do, "%d of at most %d %s (%d %%)", u.Used, u.Most, u.Of, percent)
-	}
-	if len(low) > 0 {
-		r.add(Fine, node, "limits", "", "%s", strings.Join(low, ", "))
-	}
+	r.checkLimits(node, h)
 	for _, c := range h.Certificates {
 		if c.To == "members" {
 			r.checkExpiry(node, "peer certificate", "as reported by the member", peerRenewalAdvice(node), c.From, c.Ends, now)
@@ -428,7 +404,19 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 		r.add(Hint, node, "mistyped", "correct the value, unless it is intended", "%s", mistake)
 	}
 	r.checkTokens(node, h)
+	r.checkClientCertificates(node, h)
 	r.checkRefusals(h)
+}
+
+func (r *Report) checkHistory(node string, h *client.HistoryStatus, now time.Time) {
+	if h != nil && !h.Recording {
+		r.add(Hint, node, "history", "see its log for the cause; locks are unaffected", "its lock history is not being recorded")
+	}
+	if h != nil && h.Shortened {
+		r.add(Hint, node, "history", "raise --history-mib, and keep three times as much disk space free; or lower --history-age if this is enough",
+			"its lock history reaches back only %s, which is less than --history-age, because its size limit has dropped older entries",
+			formatLongDuration(now.Sub(h.Since)))
+	}
 }
 
 // formatDuration formats a duration with two significant digits.

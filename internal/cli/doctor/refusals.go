@@ -65,16 +65,19 @@ func (r *Report) checkRefusals(h *client.Health) {
 		if p.Name != "" {
 			what = fmt.Sprintf("lock %q", p.Name)
 		}
-		r.add(Hint, Cluster, "refusals", refusalAdvice(p), "requests were %s; the last was for %s", DescribeRefusals(p, formatTime), what)
+		r.add(Hint, Cluster, "refusals", refusalAdvice(p, h), "requests were %s; the last was for %s", DescribeRefusals(p, formatTime), what)
 	}
 }
 
-func refusalAdvice(p client.Refusals) string {
+func refusalAdvice(p client.Refusals, h *client.Health) string {
 	switch p.Reason {
 	case reason.PermissionDenied:
 		return "correct the client's lock name or credentials, or allow " + p.Principal + " to acquire the lock in the policy"
 	case reason.ResourceExhausted:
-		return "slow the client down, or raise the limit that its error names, such as requests-per-second in the policy"
+		if slices.ContainsFunc(h.Usage, func(u client.Usage) bool { return percentUsed(u) >= usageCritical }) {
+			return "see the limits of " + h.NodeID + " first: all clients share them, so this one may not be the cause"
+		}
+		return "raise the limit that its error names; if that is requests-per-second in the policy, the client can also send fewer requests"
 	}
 	return "correct the client's request; its error has the details"
 }
@@ -95,6 +98,11 @@ func (r *Report) reportCap(c client.CapReached) {
 	if c.Refused > 0 && c.Used >= c.Most {
 		result = Wrong
 	}
-	do := "list its leases with distlock lease ls --principal " + c.Principal + ", and stop the owners that leak them; or raise " + c.Cap + " in the policy"
+	list := "its leases with distlock lease ls"
+	if c.Cap == "max-locks" { // closed locks have no lease
+		list = "its locks with distlock lock ls"
+	}
+	do := fmt.Sprintf("list %s --principal %[2]s, stop the owners that leak them, and run distlock lease revoke --principal %[2]s --owner OWNER; "+
+		"or raise %s in the policy", list, shellWord(c.Principal), c.Cap)
 	r.add(result, Cluster, "caps", do, "%s", says)
 }

@@ -24,3 +24,16 @@ func TestTokensAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestClientCertificatesAreNamed(t *testing.T) {
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	var r Report
+	r.checkClientCertificates("n1", &client.Health{Time: now, ClientCertificates: []client.CertificateExpiry{
+		{Principal: "cert:job", ExpiresAt: now}, {Principal: "cert:spiffe://a/b", ExpiresAt: now.Add(time.Hour)},
+	}})
+	for _, want := range []string{"wrong the certificate of cert:job expired", "cert client job --renew", "hint the certificate of cert:spiffe://a/b expires"} {
+		if got := fmt.Sprint(r.Findings); !strings.Contains(got, want) {
+			t.Errorf("findings = %s, want %q", got, want)
+		}
+	}
+}
