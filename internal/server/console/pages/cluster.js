@@ -1,6 +1,7 @@
 // The cluster view: members, health and metrics.
 
 import { change } from './api.js';
+import { consumers } from './consumers.js';
 import { openDialog } from './dialog.js';
 import { bdi, draw, h } from './dom.js';
 import { section } from './lock.js';
@@ -22,6 +23,7 @@ export function cluster(app) {
         section('Members', members(status, admin)),
         status.settings?.differences.length > 0 && section('Settings that differ', differences(status.settings.differences)),
         !admin && h('p', { class: 'quiet' }, 'To transfer leadership or view limits and certificates, ', bdi(app.principal), ' needs the admin verb.'),
+        health?.consumers?.length > 0 && section(`A limit is near: the largest clients on ${status.nodeId}`, consumers(health)),
         h('div', { class: 'plots' },
           plot('Grants per second', samples, s => s.grants, n => count(n < 10 ? Number(n.toPrecision(2)) : Math.round(n))),
           plot('Waiters', samples, s => s.waiters, count),

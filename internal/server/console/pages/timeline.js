@@ -188,9 +188,10 @@ const explain = failure => `No timeline: ${failure.unsupported ? 'this server is
  * Says which period the timeline covers, and why if that is less than was asked for.
  * @type {(history: History, asked: Period, since: number, narrowed: boolean) => string}
  */
-function coverage({ entries, from, nextPageToken }, asked, since, narrowed) {
+function coverage({ entries, from, nextPageToken, shortened }, asked, since, narrowed) {
+  const start = shortened ? ', when the history starts because its size limit has dropped older entries' : ', when the history starts';
   const wholePreset = asked.preset && !narrowed && since <= from;
-  const covered = wholePreset ? `in the last ${asked.preset}` : `since ${moment(since)}${since > from ? ', when the history starts' : ''}`;
+  const covered = wholePreset ? `in the last ${asked.preset}` : `since ${moment(since)}${since > from ? start : ''}`;
   const text = `${entries.length ? 'Holds and waits' : 'No holds or waits'} ${covered}${asked.until && `, until ${moment(asked.until)}`}.`;
   if (nextPageToken) return `${text} This lock has too many to draw, so only the first ${count(entries.length)} are shown.`;
   return narrowed ? `${text} This lock is too busy to draw the whole period.` : text;

@@ -123,3 +123,18 @@ func TestHealthVerdicts(t *testing.T) {
 	}
 	p.checkAccessibility("a degraded cluster")
 }
+
+func TestLargestClientsNearLimit(t *testing.T) {
+	report := object{
+		"usage": []object{{"of": "leases", "used": 99, "most": 100}, {"of": "locks", "used": 99, "most": 100}, {"of": "waiters", "used": 99, "most": 100}},
+		"consumers": []object{
+			{"of": "leases", "used": 90, "owner": "web-1:", "ownerIsPrefix": true}, {"of": "leases", "used": 9, "principal": "token:victim"},
+			{"of": "locks", "used": 9, "principal": "token:victim"}, {"of": "waiters", "used": 99, "owner": ""}, {"of": "watches", "used": 3, "address": "10.0.0.7"},
+		},
+	}
+	n := serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/cluster/health": func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(report) }})
+	p := openPage(t, n, "#/cluster")
+	p.waitForAll(".consumers li", "leases: owners that begin with web-1: (90), token:victim (9),locks: token:victim (9),"+
+		"waiters: clients without an owner (99),watches: 10.0.0.7 (3)")
+	p.waitForAll(".remedy code", "distlock lease revoke --owner-prefix web-1:")
+}
