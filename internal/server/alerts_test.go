@@ -358,6 +358,23 @@ bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
 			})
 			f.after = scrapeNow(r)
 		})
+		inject("ClientCertificateExpires", func(t *testing.T, f *fault) {
+			m := makeCertificates(t, time.Now().Add(-200*24*time.Hour))
+			r := startLeader(t, m.serve)
+			m.present(r, m.issue("job", 24*time.Hour))
+			f.after = scrapeNow(r)
+		})
+		inject("HistoryShortened", func(t *testing.T, f *fault) {
+			r := startLeader(t, rig.Durable(t.TempDir()), rig.WithHistory, func(c *server.Config) { c.Clock, c.HistoryBytes = clockwork.NewRealClock(), 1<<20 })
+			fill := func() scrape {
+				for i := range 1000 {
+					release(r, r.Acquire(fmt.Sprint(i, strings.Repeat("x", 500)), time.Minute))
+					time.Sleep(10 * time.Millisecond)
+				}
+				return scrapeUntil(r, "distlock_history_shortened 1")
+			}
+			f.before, f.after, f.repeats = fill(), fill(), true
+		})
 		inject("MemberUnreachable", func(t *testing.T, f *fault) {
 			var blocked atomic.Value // only new connections, as a stateful firewall does
 			all := rig.StartThree(t, func(c *server.Config) {

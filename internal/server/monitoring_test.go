@@ -69,11 +69,11 @@ func scrapeAllMetrics(t *testing.T) string {
 // scrapeIncidentMetrics returns the metrics that need several members, a principal at its cap, or a token that expires.
 func scrapeIncidentMetrics() string {
 	status := func() metrics.Status {
-		return metrics.Status{Peers: []metrics.Peer{{}}, Caps: []metrics.Cap{{}}, Tokens: []metrics.Token{{}}}
+		return metrics.Status{Peers: []metrics.Peer{{}}, Caps: []metrics.Cap{{}}, Tokens: []metrics.Token{{}}, ClientCertificates: []metrics.ClientCertificate{{}}}
 	}
 	w := httptest.NewRecorder()
 	metrics.New(metrics.Config{Status: status}).Handler(false).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?distlock_(peer|cap|token)_.*\n`).FindAllString(w.Body.String(), -1), "")
+	return strings.Join(regexp.MustCompile(`(?m)^(# \w+ )?distlock_(peer|cap|token|client_certificate)_.*\n`).FindAllString(w.Body.String(), -1), "")
 }
 
 // parseSeries returns the label values of each metric in a scrape. A histogram appears under its

@@ -209,6 +209,31 @@ groups:
           description: Callers with an expired token are rejected, so their jobs do not run.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlocktokenexpires
 
+      # The server exports only the certificates that are overdue for renewal.
+      - alert: DistlockClientCertificateExpires
+        expr: min by (job, principal) (distlock_client_certificate_expiry_timestamp_seconds) - time()
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The certificate of {{ $labels.principal }} in {{ $labels.job }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired, but is still in use{{ end }}'
+          description: Callers with an expired certificate are rejected, so their jobs do not run.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockclientcertificateexpires
+
+      # A history stays short for days after its limit was raised, but its start no longer moves.
+      - alert: DistlockHistoryShortened
+        expr: |
+          min by (job) (
+            time() - distlock_history_start_timestamp_seconds
+            and distlock_history_shortened == 1
+            and changes(distlock_history_start_timestamp_seconds[6h]) > 0
+          )
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The lock history of {{ $labels.job }} reaches back only {{ $value | humanizeDuration }}
+          description: Its size limit drops entries before --history-age, for all teams.
+          runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockhistoryshortened
+
       - alert: DistlockReloadFailed
         expr: distlock_last_reload_successful == 0
         for: 5m

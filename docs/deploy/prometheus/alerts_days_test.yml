@@ -24,3 +24,15 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 2d, exp_samples: []}
       - {expr: *firing, eval_time: 3d, exp_samples: [{labels: '{alertname="DistlockBackupOld",job="locks"}', value: 1}]}
+
+  - name: the history alert ignores the age limit, and ends after the size limit was raised
+    interval: 1h
+    input_series:
+      - {series: 'distlock_leader{job="full",instance="a"}', values: '1x24'}
+      - {series: 'distlock_history_shortened{job="full",instance="a"}', values: '1x24'}
+      - {series: 'distlock_history_start_timestamp_seconds{job="full",instance="a"}', values: '0+3000x9 27000x14'}
+      - {series: 'distlock_history_shortened{job="old",instance="a"}', values: '0x24'}
+      - {series: 'distlock_history_start_timestamp_seconds{job="old",instance="a"}', values: '0+3600x24'}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9h, exp_samples: [{labels: '{alertname="DistlockHistoryShortened",job="full"}', value: 1}]}
+      - {expr: *firing, eval_time: 16h, exp_samples: []}
