@@ -31,7 +31,8 @@ func (r *Report) checkClientCertificates(node string, h *client.Health) {
 	for _, c := range h.ClientCertificates {
 		do := "have its issuer renew it, and reconnect its clients"
 		if name := strings.TrimPrefix(c.Principal, "cert:"); !strings.HasPrefix(name, "spiffe://") {
-			do = "run distlock cert client " + name + " --renew where you keep the CA, or have your own CA renew it; then copy both files to its clients and restart them"
+			do = "run distlock cert client " + name + " --renew where you keep the CA, or have your own CA renew it; " +
+				"then copy both files to its clients and restart them"
 		}
 		if left := c.ExpiresAt.Sub(h.Time); left > 0 {
 			r.add(Hint, node, check, do, "the certificate of %s expires on %s, in %s", c.Principal, formatDate(c.ExpiresAt), formatLongDuration(left))

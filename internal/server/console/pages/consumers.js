@@ -38,6 +38,7 @@ export function consumers({ consumers: all, usage }) {
     h('ul', { class: 'plain consumers' }, resources.map(of => h('li', { key: of },
       h('b', {}, of), ': ', all.filter(c => c.of === of).map((c, i) => [i > 0 && ', ', name(c), ` (${amount(c)})`])))),
     commands.map(text => h('p', { class: 'remedy' }, 'If this is a leak, stop its program and run ', h('code', {}, text))),
-    resources.includes('closed locks') && h('p', { class: 'quiet' }, 'Closed locks outlast their leases, until their minimum hold time ends or you break them.'),
+    resources.includes('closed locks')
+      && h('p', { class: 'quiet' }, 'Closed locks outlast their leases, until their minimum hold time ends or you break them.'),
   ];
 }

@@ -132,7 +132,8 @@ func TestLargestClientsNearLimit(t *testing.T) {
 			{"of": "locks", "used": 9, "principal": "token:victim"}, {"of": "waiters", "used": 99, "owner": ""}, {"of": "watches", "used": 3, "address": "10.0.0.7"},
 		},
 	}
-	n := serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/cluster/health": func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(report) }})
+	respond := func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(report) }
+	n := serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/cluster/health": respond})
 	p := openPage(t, n, "#/cluster")
 	p.waitForAll(".consumers li", "leases: owners that begin with web-1: (90), token:victim (9),locks: token:victim (9),"+
 		"waiters: clients without an owner (99),watches: 10.0.0.7 (3)")
