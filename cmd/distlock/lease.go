@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,7 +17,6 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock/internal/featurelevel"
 )
 
 func leaseCommand() *cobra.Command {
@@ -189,9 +189,41 @@ func (r *remote) queryHoldRemaining(ctx context.Context, c *client.Client, h cli
 	return "at most " + output.Duration(h.HoldAtMost) // the lock is unreadable, or lists only other holders
 }
 
+// leaseFilter holds the flags with which `lease ls` and `lease revoke` select leases.
+type leaseFilter struct{ principal, owner, ownerPrefix string }
+
+func (f *leaseFilter) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.principal, "principal", "", "only leases of this principal, such as cert:billing")
+	cmd.Flags().StringVar(&f.owner, "owner", "", "only leases with this owner")
+	cmd.Flags().StringVar(&f.ownerPrefix, "owner-prefix", "", "only leases whose owner begins with `TEXT`, such as web-1:")
+}
+
+// leases lists the matching leases by ID. The client checks each one, because an older server ignores filters.
+func (f *leaseFilter) leases(ctx context.Context, c *client.Client, opts ...client.ReadOption) iter.Seq2[client.LeaseInfo, error] {
+	return func(yield func(client.LeaseInfo, error) bool) {
+		for l, err := range c.Admin().LeasesOf(ctx, f.owner, f.principal, opts...) {
+			isSkipped := err == nil && !strings.HasPrefix(l.Owner, f.ownerPrefix)
+			if !isSkipped && !yield(l, err) {
+				return
+			}
+		}
+	}
+}
+
+// String returns the filter as a command line, or "" if it matches every lease.
+func (f *leaseFilter) String() string {
+	var words []string
+	for _, flag := range [][2]string{{"--principal", f.principal}, {"--owner", f.owner}, {"--owner-prefix", f.ownerPrefix}} {
+		if flag[1] != "" {
+			words = append(words, flag[0], cmdline.ShellQuote(flag[1]))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
 func leaseLsCommand() *cobra.Command {
 	r := &remote{}
-	var owner, principal string
+	var filter leaseFilter
 	cmd := &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List leases", Args: cmdline.NoArgs,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, _ []string) error {
@@ -202,11 +234,10 @@ func leaseLsCommand() *cobra.Command {
 					{Name: "ID"}, {Name: "TTL"}, {Name: "LEFT"}, {Name: "FOR"}, {Name: "OWNER", MinWidth: 8}, {Name: "PRINCIPAL", MinWidth: 8},
 					{Name: "HOLDS", MinWidth: 12}, {Name: "WAITS FOR", MinWidth: 12}, {Name: "METADATA", MinWidth: 8, Kind: output.Text},
 				},
-			}.Write(&r.Printer, cmd.OutOrStdout(), c.Admin().LeasesOf(cmd.Context(), owner, principal, r.readOptions()...))
+			}.Write(&r.Printer, cmd.OutOrStdout(), filter.leases(cmd.Context(), c, r.readOptions()...))
 		}),
 	}
-	cmd.Flags().StringVar(&owner, "owner", "", "list only leases with this owner")
-	cmd.Flags().StringVar(&principal, "principal", "", "list only leases of this principal, such as cert:billing")
+	filter.add(cmd)
 	return r.addRead(cmd, output.ListFormats)
 }
 
@@ -228,27 +259,4 @@ func (r *remote) leaseRow(l client.LeaseInfo, wide bool) []string {
 		return append(row, output.Ago(l.GrantedAt), output.OrDash(l.Owner), output.OrDash(l.Principal), holds, someOf(l.WaitingFor, l.WaitingCount-len(l.WaitingFor)), metadataText(l.Metadata))
 	}
 	return append(row, output.OrDash(l.Owner), holds)
-}
-
-func leaseRevokeCommand() *cobra.Command {
-	r := &remote{}
-	var request client.RevokeRequest
-	cmd := &cobra.Command{
-		Use: "revoke ID", Short: "Revoke a lease; its holder loses all of its locks", Args: cmdline.ExactArgs("ID"),
-		Example: `  distlock lease revoke 7 --reason "host is dead"`,
-		RunE: r.runWithLease(func(cmd *cobra.Command, c *client.Client, id uint64) error {
-			r.announceContext(fmt.Sprintf("revoking lease %d", id))
-			if err := c.Admin().RevokeLease(cmd.Context(), id, request); err != nil {
-				return err
-			}
-			fmt.Fprintf(cmd.OutOrStdout(), "revoked lease %d\n", id)
-			if request.Reason != "" {
-				warnIfReasonDropped(cmd.Context(), c, featurelevel.RevokeReasons)
-			}
-			return nil
-		}),
-	}
-	cmd.Flags().StringVar(&request.By, "by", "", "your name, as shown to the holder (default host:pid)")
-	cmd.Flags().StringVar(&request.Reason, "reason", "", "reason for the holder, the history and the audit log")
-	return r.add(cmd)
 }

@@ -44,7 +44,8 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			durable := slices.Contains([]string{"script-cluster", "script-failed", "script-history", "script-outcome", "script-revoke"}, filepath.Base(env.WorkDir))
+			name := strings.TrimPrefix(filepath.Base(env.WorkDir), "script-")
+			durable := slices.Contains([]string{"cluster", "failed", "history", "outcome", "revoke", "revoke_many"}, name)
 			s, err := server.New(server.Config{
 				Listener: listener, DrainTimeout: time.Second, Version: "test",
 				InMemory: !durable, DataDir: filepath.Join(env.WorkDir, "served"), HistoryAge: time.Hour, HistoryBytes: 1 << 20,

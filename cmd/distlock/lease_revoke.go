@@ -1,0 +1,338 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/featurelevel"
+	"github.com/distlock/distlock/proto/reason"
+)
+
+const (
+	// maxRevoking limits the revocations in flight. It fills the log's batches, and other clients'
+	// commands wait behind no more than this many.
+	maxRevoking = 512
+
+	maxReason        = 512 // bytes
+	previewRows      = 10
+	progressInterval = 2 * time.Second
+)
+
+// revokeFlags holds the flags of `lease revoke`.
+type revokeFlags struct {
+	remote
+	filter  leaseFilter
+	request client.RevokeRequest
+	yes     bool
+}
+
+func leaseRevokeCommand() *cobra.Command {
+	f := &revokeFlags{}
+	cmd := &cobra.Command{
+		Use: "revoke [ID]", Short: "Revoke leases; their holders lose all of their locks", Args: cmdline.AtMostOneArg("ID"),
+		Long: `Revoke one lease, or all that match the filters of 'distlock lease ls'.
+
+With filters, the command shows a preview and asks for confirmation. Without a
+terminal, it stops after the preview unless you pass --yes. It leaves leases
+that were created after the preview, and is safe to interrupt and to repeat.
+The filters become part of the reason. Lock-delays and minimum hold times
+outlast the leases.`,
+		Example: `  distlock lease revoke 7 --reason "host is dead"
+  distlock lease revoke --principal cert:billing --reason "leak"
+  distlock lease revoke --owner-prefix web-1: --yes`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch hasFilter := f.filter.String() != ""; {
+			case hasFilter && len(args) > 0:
+				return cmdline.Usage("a lease ID cannot be combined with --principal, --owner or --owner-prefix")
+			case hasFilter:
+				return f.run(f.revokeMatching)(cmd, args)
+			case len(args) == 0:
+				return cmdline.Usage("expected ID, --principal, --owner or --owner-prefix; see '%s --help'", cmd.CommandPath())
+			}
+			return f.runWithLease(f.revokeOne)(cmd, args)
+		},
+	}
+	f.filter.add(cmd)
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "revoke the matching leases without a prompt")
+	cmd.Flags().StringVar(&f.request.By, "by", "", "your name, as shown to the holder (default host:pid)")
+	cmd.Flags().StringVar(&f.request.Reason, "reason", "", "reason for the holder, the history and the audit log")
+	return f.add(cmd)
+}
+
+func (f *revokeFlags) revokeOne(cmd *cobra.Command, c *client.Client, id uint64) error {
+	f.announceContext(fmt.Sprintf("revoking lease %d", id))
+	if err := c.Admin().RevokeLease(cmd.Context(), id, f.request); err != nil {
+		return err
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "revoked lease %d\n", id)
+	if f.request.Reason != "" {
+		warnIfReasonDropped(cmd.Context(), c, featurelevel.RevokeReasons)
+	}
+	return nil
+}
+
+// revokeMatching previews and revokes the leases that match the filter, and reports what remains.
+func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []string) error {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	found, err := f.survey(ctx, c)
+	if err != nil {
+		return err
+	}
+	if found.leases == 0 {
+		fmt.Fprintf(out, "no leases match %s\n", output.Printable(f.filter.String()))
+		f.reportClosedLocks(ctx, c, found.held)
+		return nil
+	}
+	found.print(out)
+	f.announceContext("revoking " + output.Pluralize(found.leases, "lease"))
+	if err := f.confirm(ctx, found); err != nil {
+		return err
+	}
+	b := &bulkRevocation{c: c, request: f.bulkRequest(), timeout: f.timeout}
+	stopProgress := b.showProgress(found.leases)
+	err = b.run(ctx, &f.filter, found.lastID)
+	stopProgress()
+	count := fmt.Sprintf("%d of %s", b.revoked.Load(), output.Pluralize(found.leases, "lease"))
+	if err != nil {
+		cmdline.Notify("stopped after revoking at least %s; run the command again to revoke the rest", count)
+		return err
+	}
+	fmt.Fprintln(out, "revoked", count)
+	if f.request.Reason != "" {
+		warnIfReasonDropped(ctx, c, featurelevel.RevokeReasons)
+	}
+	f.reportNewLeases(ctx, c, found.lastID)
+	f.reportClosedLocks(ctx, c, found.held)
+	if n := int(b.denied.Load()); n > 0 {
+		return fmt.Errorf("not allowed to revoke %s: that needs the verb force on all locks of a lease; see 'distlock whoami'", output.Pluralize(n, "lease"))
+	}
+	return nil
+}
+
+// confirm differs from the prompt of `lock break` in that a script must pass --yes.
+func (f *revokeFlags) confirm(ctx context.Context, found leaseSurvey) error {
+	leases := output.Pluralize(found.leases, "lease")
+	switch {
+	case f.yes:
+		return nil
+	case output.TerminalWidth(os.Stdin) == 0 || output.TerminalWidth(os.Stderr) == 0:
+		return cmdline.Usage("nothing was revoked, because there is no terminal to confirm on; pass --yes to revoke %s", leases)
+	}
+	output.EraseStatus() // writes pending notices before the prompt
+	if err := confirm(ctx, fmt.Sprintf("this revokes %s with %s", leases, output.Pluralize(found.holds, "hold"))); err != nil {
+		return cmp.Or(ctx.Err(), errors.New("nothing was revoked"))
+	}
+	return nil
+}
+
+// bulkRequest appends as much of the filter to the reason as fits, so that each audit line shows the whole operation.
+func (f *revokeFlags) bulkRequest() client.RevokeRequest {
+	r := f.request
+	text := strings.TrimPrefix(r.Reason+"; all leases with "+f.filter.String(), "; ")
+	if len(r.Reason) < maxReason { // the server rejects a longer one
+		r.Reason = strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
+	}
+	return r
+}
+
+func (f *revokeFlags) reportNewLeases(ctx context.Context, c *client.Client, lastID uint64) {
+	n := 0
+	for l, err := range f.filter.leases(ctx, c) {
+		if err != nil {
+			cmdline.Notify("failed to check for new leases: %s", cmdline.ErrorLine(err))
+			return
+		}
+		if l.ID > lastID {
+			n++
+		}
+	}
+	if n > 0 {
+		cmdline.Notify("left %s created since the preview; if the leak continues, stop the client or cap it with max-leases in the policy, "+
+			"then run this command again", output.Pluralize(n, "lease"))
+	}
+}
+
+// reportClosedLocks reports the locks that outlast their leases because of a minimum hold time. A closed
+// lock has a principal but no owner, so with a filter by owner, only the locks in held count.
+func (f *revokeFlags) reportClosedLocks(ctx context.Context, c *client.Client, held map[string]bool) {
+	byPrincipal := leaseFilter{principal: f.filter.principal}
+	n, longest := 0, client.LockInfo{}
+	for k, err := range c.List(ctx, "", client.InMode("free"), client.Principal(f.filter.principal)) {
+		if err != nil {
+			cmdline.Notify("failed to check for closed locks: %s", cmdline.ErrorLine(err))
+			return
+		}
+		if k.MinHoldRemaining == 0 || (f.filter != byPrincipal && !held[k.Name]) {
+			continue
+		}
+		n++
+		if k.MinHoldRemaining > longest.MinHoldRemaining {
+			longest = k
+		}
+	}
+	if n > 0 {
+		cmdline.Notify("a minimum hold time keeps %s closed for up to %s, such as %q; wait, or open each with: distlock lock break NAME",
+			output.Pluralize(n, "lock"), output.Duration(longest.MinHoldRemaining), longest.Name)
+		cmdline.Notify("list closed locks with: %s", strings.TrimSpace("distlock lock ls --mode free "+byPrincipal.String()))
+	}
+}
+
+// leaseCounts sums up leases.
+type leaseCounts struct{ leases, holds, waits int }
+
+func (n *leaseCounts) add(l client.LeaseInfo) {
+	n.leases, n.holds, n.waits = n.leases+1, n.holds+l.HoldCount, n.waits+l.WaitingCount
+}
+
+// leaseGroup is a row of the preview.
+type leaseGroup struct {
+	leaseCounts
+	principal, owner string
+	example          string // one of the held locks
+}
+
+// leaseSurvey describes the leases that match a filter.
+type leaseSurvey struct {
+	leaseCounts
+	groups []*leaseGroup   // the largest first
+	held   map[string]bool // lock names
+	lastID uint64
+}
+
+func (f *revokeFlags) survey(ctx context.Context, c *client.Client) (s leaseSurvey, _ error) {
+	groups := make(map[[2]string]*leaseGroup)
+	s.held = make(map[string]bool)
+	for l, err := range f.filter.leases(ctx, c) {
+		if err != nil {
+			return s, err
+		}
+		key := [2]string{l.Principal, l.Owner}
+		g := cmp.Or(groups[key], &leaseGroup{principal: l.Principal, owner: l.Owner})
+		for _, h := range l.Holds {
+			for _, k := range h.Locks {
+				g.example, s.held[k.Name] = cmp.Or(g.example, k.Name), true
+			}
+		}
+		g.add(l)
+		s.add(l)
+		groups[key], s.lastID = g, l.ID
+	}
+	s.groups = slices.SortedFunc(maps.Values(groups), func(a, b *leaseGroup) int {
+		return cmp.Or(cmp.Compare(b.leases, a.leases), strings.Compare(a.principal, b.principal), strings.Compare(a.owner, b.owner))
+	})
+	return s, nil
+}
+
+func (s leaseSurvey) print(w io.Writer) {
+	var rows [][]string
+	for _, g := range s.groups[:min(len(s.groups), previewRows)] {
+		rows = append(rows, []string{
+			strconv.Itoa(g.leases), strconv.Itoa(g.holds), strconv.Itoa(g.waits), visiblePrincipal(g.principal), output.OrDash(g.owner), output.OrDash(g.example),
+		})
+	}
+	output.WriteTable(w, []output.Column{
+		{Name: "LEASES"}, {Name: "HOLDS"}, {Name: "WAITS"}, {Name: "PRINCIPAL", MinWidth: output.Optional}, {Name: "OWNER", MinWidth: 8},
+		{Name: "EXAMPLE LOCK", MinWidth: 12},
+	}, rows)
+	output.ShowMore(w, len(s.groups)-len(rows), "owners")
+}
+
+// bulkRevocation revokes many leases concurrently.
+type bulkRevocation struct {
+	c               *client.Client
+	request         client.RevokeRequest
+	timeout         time.Duration // for retries at an overloaded server
+	revoked, denied atomic.Int64
+}
+
+// run revokes the matching leases up to lastID. It lists them again instead of keeping the preview's IDs,
+// because those belong to other leases if the cluster has been replaced during the prompt.
+func (b *bulkRevocation) run(ctx context.Context, filter *leaseFilter, lastID uint64) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	ids := make(chan uint64, maxRevoking) // keeps the workers busy while the next page is fetched
+	var workers sync.WaitGroup
+	for range maxRevoking {
+		workers.Go(func() {
+			for id := range ids {
+				if err := b.revoke(ctx, id); err != nil {
+					stop(err)
+				}
+			}
+		})
+	}
+	for l, err := range filter.leases(ctx, b.c) {
+		if err != nil {
+			stop(err)
+		}
+		if ctx.Err() != nil || l.ID > lastID {
+			break
+		}
+		ids <- l.ID
+	}
+	close(ids)
+	workers.Wait()
+	return context.Cause(ctx)
+}
+
+// revoke revokes one lease. It returns only errors that must stop the whole run.
+func (b *bulkRevocation) revoke(ctx context.Context, id uint64) error {
+	for began := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		err := b.c.Admin().RevokeLease(ctx, id, b.request)
+		e, _ := errors.AsType[*client.Error](err)
+		switch {
+		case err == nil:
+			b.revoked.Add(1)
+		case errors.Is(err, client.ErrDenied):
+			b.denied.Add(1)
+		case errors.Is(err, client.ErrLeaseGone) && e.Reason != reason.OtherCluster: // it has ended by itself
+		case errors.Is(err, client.ErrExhausted) && time.Since(began) < b.timeout:
+			continue
+		default:
+			return err
+		}
+		return nil
+	}
+	return ctx.Err()
+}
+
+// showProgress reports the count until stop is called: in the status line, or else as notices.
+func (b *bulkRevocation) showProgress(total int) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var updates sync.WaitGroup
+	updates.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(progressInterval):
+			}
+			if text := fmt.Sprintf("revoking: %d of %d leases", b.revoked.Load(), total); output.CanShowStatus() {
+				output.ShowStatus(ctx, text)
+			} else {
+				cmdline.Notify("%s", text)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		updates.Wait()
+		output.EraseStatus()
+	}
+}
