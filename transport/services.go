@@ -416,9 +416,6 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 		if i%listChunk == listChunk-1 {
 			yieldToOthers(ctx)
 		}
-		if !c.redactLease(&list[i]) {
-			continue
-		}
 		info := leaseInfo(list[i])
 		out.Leases = append(out.Leases, info)
 		if bytes += proto.Size(info); bytes > maxPageBytes && i+1 < len(list) {
@@ -431,23 +428,51 @@ func (s *leaseService) List(ctx context.Context, r *pb.ListLeasesRequest) (*pb.L
 	return out, nil
 }
 
-// selectLeases returns up to size matching leases, and the last ID that it has examined. It skips
-// leases that the caller cannot see at all, because each may have very many holds.
+// leaseTokenStep is what a page that ends among other leases rounds its position down to. A page
+// scans many times as many IDs, so the listing still advances.
+const leaseTokenStep = 1024
+
+// selectLeases returns up to size matching leases, redacted, and the ID after which the next page
+// starts. That is a returned lease's ID or a round number, so a page token names no hidden lease.
 func (c *caller) selectLeases(
 	ctx context.Context, view lease.View, filter lease.LeaseFilter, after lease.ID, size int,
 ) (list []lease.LeaseInfo, last lease.ID, more bool) {
-	if only := c.onlyVisiblePrincipal(); only != "" {
-		if filter.Principal != "" && filter.Principal != only {
-			return nil, 0, false
-		}
-		filter.Principal = only
+	scan, ok := c.leaseScan(filter)
+	if !ok {
+		return nil, 0, false
 	}
 	last, more = after, true
 	for chunks := 0; more && len(list) < size && chunks < maxListChunks; chunks++ {
 		var next []lease.LeaseInfo
-		next, last, more = view.Leases(filter, last, min(listChunk, size-len(list)))
-		list = append(list, next...)
+		next, last, more = view.Leases(scan, last, listChunk)
+		for _, l := range next {
+			matches := cmp.Or(filter.Owner, l.Owner) == l.Owner && cmp.Or(filter.Principal, l.Principal) == l.Principal
+			if matches && c.redactLease(&l) {
+				list = append(list, l)
+			}
+		}
 		yieldToOthers(ctx)
 	}
+	if len(list) >= size {
+		return list[:size], list[size-1].ID, more || len(list) > size
+	}
+	last -= last % leaseTokenStep
+	if len(list) > 0 {
+		last = max(last, list[len(list)-1].ID)
+	}
 	return list, last, more
+}
+
+// leaseScan returns the filter for the view, or false if the caller can see no match. The filter must
+// select either only visible leases or all leases, because otherwise the place where a page ends would
+// reveal how many hidden leases have an owner or principal.
+func (c *caller) leaseScan(filter lease.LeaseFilter) (_ lease.LeaseFilter, ok bool) {
+	if only := c.onlyVisiblePrincipal(); only != "" { // skips other leases unread, because each may have very many holds
+		return lease.LeaseFilter{Owner: filter.Owner, Principal: only}, filter.Principal == "" || filter.Principal == only
+	}
+	isOwn := filter.Principal == c.principal && c.principal != auth.Anonymous
+	if c.unrestricted || isOwn || c.rights.May(auth.Read, "") {
+		return filter, true
+	}
+	return lease.LeaseFilter{}, true
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -113,6 +115,63 @@ func TestLeaseFilters(t *testing.T) {
 			if err != nil || strings.Join(got, " ") != c.want || page.GetNextPageToken() != "" {
 				t.Errorf("List(%v) = %.200q, next page %q, %v; want only %q", c.req, got, page.GetNextPageToken(), err, c.want)
 			}
+		}
+	})
+}
+
+// TestLeasePagesRevealNoHiddenLease lists as a team that may read only its own prefix.
+func TestLeasePagesRevealNoHiddenLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "bob")
+		ann, bob := g.As(t, "token:ann"), g.As(t, "token:bob")
+		acquire := func(caller context.Context, name, owner string) uint64 {
+			r, err := g.Locks().Acquire(caller, &pb.AcquireRequest{Names: []string{name}, Ttl: rig.Span(time.Hour), Owner: owner})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return r.GetHold().GetLeaseId()
+		}
+		acquire(bob, "b/1", "secret")
+		visible := []uint64{acquire(bob, "a/1", "secret"), acquire(ann, "a/2", "ann")}
+		stream := rig.Multiplex(t, bob, g.Conn)
+		for range 17 { // more than one call scans
+			ops := make([]*pb.Operation, 1000)
+			for i := range ops {
+				ops[i] = &pb.Operation{Id: uint64(i + 1), Call: &pb.Operation_Grant{Grant: &pb.GrantRequest{Ttl: rig.Span(time.Hour), Owner: "secret"}}}
+			}
+			stream.SendAll(ops...)
+			stream.Receive(len(ops))
+		}
+		visible = append(visible, acquire(ann, "a/3", "ann"))
+
+		list := func(req *pb.ListLeasesRequest) (ids []uint64, tokens []string) {
+			for {
+				page, err := g.Leases().List(ann, req)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, l := range page.GetLeases() {
+					ids = append(ids, l.GetLeaseId())
+				}
+				if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+					return ids, tokens
+				}
+				tokens = append(tokens, req.PageToken)
+				text, _ := base64.RawURLEncoding.DecodeString(req.PageToken)
+				if id, _ := strconv.ParseUint(string(text), 10, 64); id%1024 != 0 && !slices.Contains(ids, id) {
+					t.Fatalf("List(%v) reveals the hidden lease %d", req, id)
+				}
+			}
+		}
+		for size := range int32(3) {
+			if ids, _ := list(&pb.ListLeasesRequest{PageSize: size}); !slices.Equal(ids, visible) {
+				t.Errorf("pages of %d = %v, want %v", size, ids, visible)
+			}
+		}
+		ids, tokens := list(&pb.ListLeasesRequest{Owner: "secret"})
+		_, control := list(&pb.ListLeasesRequest{Owner: "nobody"})
+		if !slices.Equal(ids, visible[:1]) || !slices.Equal(tokens, control) {
+			t.Errorf("an owner of hidden leases yields %v and the tokens %q, want %v and %q as for any other", ids, tokens, visible[:1], control)
 		}
 	})
 }
