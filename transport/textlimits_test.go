@@ -65,7 +65,7 @@ func TestPermissionComesBeforeWork(t *testing.T) {
 			if err := invoke(t, r.conn, m, req.Interface()); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("%s: %v", m.FullName(), err)
 			}
-			time.Sleep(time.Second) // fake time; the audit log only counts denials that come faster
+			time.Sleep(2 * time.Minute) // fake time; the audit log only counts denials that come faster
 		}
 		if n := strings.Count(audited(), `"reason":"PERMISSION_DENIED"`); refused < 20 || n != refused {
 			t.Errorf("%d lines in the audit for %d refusals", n, refused)

@@ -47,20 +47,13 @@ type Event struct {
 	// Issuer and Check are those of a rejected JWT's AuthError.
 	Issuer string `json:"issuer,omitempty"`
 	Check  string `json:"check,omitempty"`
-	// LeftOut is set only on summary lines. It counts the principal's denials that were
-	// suppressed since its last recorded one.
+	// LeftOut is set only on summary lines. It counts the events that got no line of their own.
 	LeftOut int `json:"leftOut,omitempty"`
 }
 
 const (
 	auditQueue = 4096 // maximum number of unwritten events
 	auditBatch = 64 << 10
-
-	// Each window records up to denialsPerWindow denials per principal and only counts the
-	// rest. Up to maxDeniedPrincipals principals are counted separately.
-	denialsPerWindow    = 10
-	denialWindow        = time.Second
-	maxDeniedPrincipals = 1000
 
 	auditWarning = 10 * time.Second // minimum interval between warnings
 
@@ -75,19 +68,18 @@ type Audit struct {
 	clock  clockwork.Clock
 	logger *zap.Logger
 
-	queue      chan *Event
-	windowLeft chan time.Duration // a denial was suppressed; carries the time left in its window
-	wake       chan struct{}      // signals that next is set
-	stop       chan struct{}
-	done       chan struct{}
+	queue   chan *Event
+	tallied chan struct{} // signals that tally is not empty
+	wake    chan struct{} // signals that next is set
+	stop    chan struct{}
+	done    chan struct{}
 
 	next     atomic.Pointer[os.File] // the file opened by Reopen
 	failures atomic.Int64
 
-	mu      sync.Mutex
-	closed  bool
-	window  time.Time      // start of the current window
-	denials map[string]int // denials in the current window, by principal
+	mu     sync.Mutex
+	closed bool
+	tally  tally // of the current window
 
 	// The remaining fields belong to the writer goroutine.
 	sink           io.Writer
@@ -137,9 +129,8 @@ func CheckAudit(path string) error {
 func newAudit(path string, clock clockwork.Clock, logger *zap.Logger) *Audit {
 	return &Audit{
 		path: path, clock: clock, logger: logger,
-		queue: make(chan *Event, auditQueue), windowLeft: make(chan time.Duration, 1), wake: make(chan struct{}, 1),
+		queue: make(chan *Event, auditQueue), tallied: make(chan struct{}, 1), wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
-		window: clock.Now(), denials: make(map[string]int),
 	}
 }
 
@@ -158,8 +149,8 @@ func openAuditFile(path string) (*os.File, error) {
 	return file, nil
 }
 
-// Record queues an event for writing. It never blocks: if the queue is full, the event is
-// dropped and counted as a failure. After Close it does nothing.
+// Record queues an event for writing. It never blocks: if the queue is full, the event counts
+// as a failure and appears only in a summary line, as repeated denials do. After Close it does nothing.
 func (a *Audit) Record(e Event) {
 	if a == nil {
 		return
@@ -169,60 +160,50 @@ func (a *Audit) Record(e Event) {
 			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
 		}
 	}
-	now := a.clock.Now()
 	if e.Time.IsZero() {
-		e.Time = now
+		e.Time = a.clock.Now()
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.closed || e.Outcome == Denied && a.suppressDenial(e.Principal, now) {
+	if a.closed {
 		return
 	}
-	a.enqueue(e)
-}
-
-// enqueue queues an event. The caller must hold mu.
-func (a *Audit) enqueue(e Event) {
+	if a.tally.isEmpty() {
+		defer a.startWindow()
+	}
+	if e.Outcome == Denied && !a.tally.admit(e) {
+		return
+	}
 	select {
 	case a.queue <- &e:
 	default:
 		a.failures.Add(1)
+		a.tally.omit(e)
 	}
 }
 
-// otherPrincipals stands for all principals beyond maxDeniedPrincipals in a window.
-const otherPrincipals = "(others)"
-
-// suppressDenial counts a denial and reports whether it exceeds the principal's limit for
-// the window. The caller must hold mu.
-func (a *Audit) suppressDenial(principal string, now time.Time) bool {
-	if now.Sub(a.window) >= denialWindow {
-		a.endWindow(now)
-	}
-	if _, ok := a.denials[principal]; !ok && len(a.denials) >= maxDeniedPrincipals {
-		principal = otherPrincipals
-	}
-	a.denials[principal]++
-	if a.denials[principal] <= denialsPerWindow {
-		return false
-	}
-	select {
-	case a.windowLeft <- a.window.Add(denialWindow).Sub(now): // write the summary even if no more denials arrive
-	default:
-	}
-	return true
-}
-
-// endWindow records how many denials were suppressed and starts a new window. The caller
-// must hold mu.
-func (a *Audit) endWindow(now time.Time) {
-	for principal, n := range a.denials {
-		if n > denialsPerWindow {
-			a.enqueue(Event{Time: now, Principal: principal, Outcome: Denied, LeftOut: n - denialsPerWindow})
+// startWindow has the writer end the window later, if there is one. The caller must hold mu.
+func (a *Audit) startWindow() {
+	if !a.tally.isEmpty() {
+		select {
+		case a.tallied <- struct{}{}:
+		default:
 		}
 	}
-	clear(a.denials)
-	a.window = now
+}
+
+// endWindow writes the summary lines. They bypass the queue, which may be full.
+func (a *Audit) endWindow() {
+	a.mu.Lock()
+	ended := a.tally
+	a.tally = tally{}
+	a.mu.Unlock()
+	for _, e := range ended.summaries {
+		if e.LeftOut > 0 {
+			e.Time = a.clock.Now()
+			a.writeBatch(e)
+		}
+	}
 }
 
 // Reopen opens the path again after log rotation. The next line written goes to the new
@@ -266,7 +247,6 @@ func (a *Audit) Close(ctx context.Context) error {
 	}
 	a.mu.Lock()
 	if !a.closed {
-		a.endWindow(a.clock.Now())
 		a.closed = true
 		close(a.stop)
 	}
@@ -287,26 +267,17 @@ func (a *Audit) write() {
 		select {
 		case e := <-a.queue:
 			a.writeBatch(e)
-		case left := <-a.windowLeft:
-			if window == nil {
-				window = a.clock.After(left)
-			}
+		case <-a.tallied:
+			window = a.clock.After(summaryWindow)
 		case <-window:
-			window = nil
-			a.mu.Lock()
-			now := a.clock.Now()
-			if left := a.window.Add(denialWindow).Sub(now); left > 0 { // a new window has started in the meantime
-				window = a.clock.After(left)
-			} else {
-				a.endWindow(now)
-			}
-			a.mu.Unlock()
+			a.endWindow()
 		case <-a.wake:
 			a.switchFile()
 		case <-a.stop:
 			for len(a.queue) > 0 { // Record adds nothing after Close
 				a.writeBatch(<-a.queue)
 			}
+			a.endWindow()
 			a.switchFile()
 			a.warn()
 			if a.file != nil {

@@ -208,70 +208,75 @@ func TestAuditTerminatesPartialLine(t *testing.T) {
 	})
 }
 
-// TestAuditRateLimitsDenials checks that only a few denials per principal are written each
-// second, followed by a count of the rest.
-func TestAuditRateLimitsDenials(t *testing.T) {
+// TestAuditSummarizesDenials checks that a retry loop writes two lines per window, which keep who, what and how many.
+func TestAuditSummarizesDenials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "audit")
-		clock := clockwork.NewFakeClockAt(start)
-		a, err := OpenAudit(path, clock, zap.NewNop())
+		a, err := OpenAudit(path, clockwork.NewRealClock(), zap.NewNop())
 		if err != nil {
 			t.Fatal(err)
 		}
-		count := func() (written, left map[string]int) {
-			written, left = make(map[string]int), make(map[string]int)
-			for _, e := range readEvents(t, path) {
-				if e.LeftOut == 0 {
-					written[e.Principal+" "+e.Outcome]++
-				}
-				left[e.Principal] += e.LeftOut
+		first := Event{Principal: "eve", Verb: "acquire", Name: "a", Outcome: Denied, Reason: "PERMISSION_DENIED", From: "10.0.0.1:0"}
+		other, done := first, Event{Principal: "eve", Verb: "force", Outcome: Done}
+		other.Name = "b"
+		loop := func() {
+			for port := range 100 {
+				e := first
+				e.From = fmt.Sprint("10.0.0.1:", port)
+				a.Record(e)
+				time.Sleep(summaryWindow / 200)
 			}
-			return written, left
 		}
-		for range 100 {
-			a.Record(Event{Principal: "eve", Outcome: Denied})
-			a.Record(Event{Principal: "alice", Outcome: Done})
-		}
-		for range denialsPerWindow {
-			a.Record(Event{Principal: "bob", Outcome: Denied})
-		}
-		synctest.Wait()
-		clock.Advance(denialWindow)
-		synctest.Wait()
-		written, left := count()
-		if written["eve denied"] != denialsPerWindow || left["eve"] != 100-denialsPerWindow || written["alice done"] != 100 ||
-			written["bob denied"] != denialsPerWindow || left["bob"] != 0 {
-			t.Errorf("%v %v", written, left)
-		}
-
-		// One window is ended by a denial, the next by Close.
-		for range 20 {
-			a.Record(Event{Principal: "eve", Outcome: Denied})
-		}
-		synctest.Wait()
-		clock.Advance(denialWindow)
-		for range 20 {
-			a.Record(Event{Principal: "eve", Outcome: Denied})
-		}
+		loop()
+		a.Record(other)
+		a.Record(done)
+		a.Record(done)
+		time.Sleep(summaryWindow) // the timer ends this window, and Close the next
+		loop()
 		mustClose(t, a)
-		written, left = count()
-		if written["eve denied"] != 3*denialsPerWindow || left["eve"] != 140-3*denialsPerWindow || a.Failures() != 0 {
-			t.Errorf("%v %v, %d failures", written, left, a.Failures())
+
+		summary := first
+		summary.From, summary.LeftOut = "10.0.0.1", 99
+		got := readEvents(t, path)
+		for i := range got {
+			got[i].Time = time.Time{}
+		}
+		if want := []Event{first, other, done, done, summary, first, summary}; !reflect.DeepEqual(got, want) || a.Failures() != 0 {
+			t.Errorf("lines = %+v with %d failures, want %+v", got, a.Failures(), want)
 		}
 	})
 }
 
-// TestAuditLimitsTrackedPrincipals checks that excess principals share one counter.
-func TestAuditLimitsTrackedPrincipals(t *testing.T) {
-	a := newAudit("", clockwork.NewFakeClockAt(start), zap.NewNop())
-	for i := range 3 * maxDeniedPrincipals {
-		a.Record(Event{Principal: fmt.Sprint(i), Outcome: Denied})
+func TestTallyMergesVaryingDenials(t *testing.T) {
+	var tally tally
+	lines := 0
+	for i := range 1000 {
+		if tally.admit(Event{Principal: "eve", Verb: "acquire", Name: "orders/" + string(rune('à'+i%30)), Outcome: Denied, From: fmt.Sprintf("h%d:1", i)}) {
+			lines++
+		}
 	}
-	if len(a.denials) != maxDeniedPrincipals+1 || a.denials[otherPrincipals] != 2*maxDeniedPrincipals {
-		t.Errorf("%d principals, %d others", len(a.denials), a.denials[otherPrincipals])
+	want := Event{Principal: "eve", Verb: "acquire", Name: "orders/…", Outcome: Denied, From: "h…", LeftOut: 1000 - maxDenialKinds}
+	if got := *tally.summaries[len(tally.summaries)-1]; lines != maxDenialKinds || !reflect.DeepEqual(got, want) {
+		t.Errorf("%d lines and the summary %+v, want %d and %+v", lines, got, maxDenialKinds, want)
 	}
-	if want := maxDeniedPrincipals + denialsPerWindow; len(a.queue) != want {
-		t.Errorf("%d written, want %d", len(a.queue), want)
+	if !tally.admit(Event{Principal: "bob", Outcome: Denied}) {
+		t.Error("another principal's first denial got no line")
+	}
+}
+
+func TestTallyIsBounded(t *testing.T) {
+	var tally tally
+	total := 0
+	for i := range 3 * maxSummaries {
+		if tally.admit(Event{Principal: fmt.Sprint(i), Outcome: Denied}) {
+			total++
+		}
+	}
+	for _, e := range tally.summaries {
+		total += e.LeftOut
+	}
+	if len(tally.summaries) != maxSummaries+1 || total != 3*maxSummaries {
+		t.Errorf("%d summaries account for %d denials, want %d and %d", len(tally.summaries), total, maxSummaries+1, 3*maxSummaries)
 	}
 }
 
@@ -377,7 +382,7 @@ func TestAuditFullDiskLeavesWholeLines(t *testing.T) {
 }
 
 // TestRecordNeverBlocks checks that with a blocked sink, events that overflow the queue are
-// counted and Close gives up.
+// summarized and Close gives up.
 func TestRecordNeverBlocks(t *testing.T) {
 	a := newAudit("", clockwork.NewFakeClockAt(start), zap.NewNop())
 	stuck, free := make(chan struct{}), make(chan struct{})
@@ -393,9 +398,10 @@ func TestRecordNeverBlocks(t *testing.T) {
 	go a.write()
 	a.Record(Event{Principal: "p"})
 	<-stuck
-	for range auditQueue + 7 {
-		a.Record(Event{Principal: "p"})
+	for i := range auditQueue + 6 {
+		a.Record(Event{Principal: "p", Verb: "force", Lease: uint64(i + 1), Names: []string{"a"}, Outcome: Done, Note: "ops", ReasonGiven: "leak"})
 	}
+	a.Record(Event{Principal: "p", Verb: "force", Name: "b", Outcome: Done})
 	if n := a.Failures(); n != 7 {
 		t.Errorf("%d failures", n)
 	}
@@ -406,7 +412,15 @@ func TestRecordNeverBlocks(t *testing.T) {
 	}
 	close(free)
 	mustClose(t, a)
-	if n := strings.Count(s.text.String(), "\n"); n != auditQueue+1 {
+	if n := strings.Count(s.text.String(), "\n"); n != auditQueue+3 {
 		t.Errorf("%d lines", n)
+	}
+	for _, want := range []string{
+		`"principal":"p","verb":"force","outcome":"done","note":"ops","reasonGiven":"leak","leftOut":6}`,
+		`"principal":"p","verb":"force","name":"b","outcome":"done","leftOut":1}`,
+	} {
+		if !strings.Contains(s.text.String(), want) {
+			t.Errorf("no summary has %s", want)
+		}
 	}
 }
