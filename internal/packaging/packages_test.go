@@ -77,9 +77,9 @@ func TestPackageLifeCycle(t *testing.T) {
 
 			m.sh("cd /download; " + install)
 			m.expectSystemctl("try-restart distlock.service")
-			contains(t, m.sh("stat -c '%n %U:%G %a' /var/{lib,log}/distlock /etc/distlock /usr/bin/distlock; getent passwd distlock"),
+			contains(t, m.sh("stat -c '%n %U:%G %a' /var/{lib,log}/distlock /etc/{,logrotate.d/}distlock /usr/bin/distlock; getent passwd distlock"),
 				"/var/lib/distlock distlock:distlock 700\n", "/var/log/distlock distlock:distlock 750\n",
-				"/etc/distlock root:distlock 750\n", "/usr/bin/distlock root:root 755\n", "nologin")
+				"/etc/distlock root:distlock 750\n", "/etc/logrotate.d/distlock root:root 644\n", "/usr/bin/distlock root:root 755\n", "nologin")
 			m.sh("man -w distlock-serve; ls /usr/share/bash-completion/completions/distlock /usr/share/zsh/*/_distlock /usr/share/doc/distlock/{security.md,deploy/helm/distlock/Chart.yaml," + c.license + "}")
 			stop := m.startUnit()
 			contains(t, m.sh("distlock lock acquire orders/42 --ttl 1h --owner alice"), "token 1,")

@@ -14,8 +14,8 @@ description: |
   an increasing token, which lets a database reject writes from a stale holder.
   This package contains the server, its systemd unit and the command line.
 overrides:
-  deb: {depends: [passwd]}
-  rpm: {depends: [shadow-utils]}
+  deb: {depends: [passwd], recommends: [logrotate]}
+  rpm: {depends: [shadow-utils], recommends: [logrotate]}
 rpm:
   buildhost: localhost
 scripts:
@@ -31,6 +31,7 @@ contents:
   - {dst: /etc/distlock, type: dir, file_info: {mode: 0750, group: distlock}}
   - {src: docs/deploy/systemd/distlock.yaml, dst: /etc/distlock/distlock.yaml, type: config|noreplace, file_info: {mode: 0644}}
   - {src: docs/deploy/systemd/distlock.service, dst: /usr/lib/systemd/system/distlock.service, file_info: {mode: 0644}}
+  - {src: internal/packaging/linux/logrotate, dst: /etc/logrotate.d/distlock, type: config|noreplace, file_info: {mode: 0644}}
 
   - {src: "${STAGE}/share/man/man1/*", dst: /usr/share/man/man1/, expand: true, file_info: {mode: 0644}}
   - {src: "${STAGE}/share/bash-completion/completions/distlock", dst: /usr/share/bash-completion/completions/, expand: true, file_info: {mode: 0644}}
