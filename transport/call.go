@@ -30,6 +30,8 @@ type call struct {
 	overLimit bool            // there are too many calls or connections, so it will be rejected
 	ctx       context.Context // gRPC's own context, which is not canceled when shutdown begins
 	caller    caller          // set by the interceptors, except for public methods
+	// mayBeQueued means that a leader may have queued the call's Acquire before it was deposed.
+	mayBeQueued bool
 }
 
 const maxHeaderBytes = 16 << 10
@@ -84,7 +86,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	defer s.unaryCalls.Add(-1)
 	c := callOf(ctx)
 	if c.overLimit {
-		return nil, s.rejectOverLimit(c)
+		return nil, c.vouchForRefusal(s.rejectOverLimit(c))
 	}
 	if acquire, _ := req.(*pb.AcquireRequest); !c.conn.peer && acquire.GetWait() == nil && !acquire.GetWaitForever() {
 		began := time.Now()
@@ -95,7 +97,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 			return nil, err
 		}
 	} else if resp, err = s.serveUnary(ctx, c, req, info, handler); err != nil {
-		return nil, s.reject(err)
+		return nil, c.vouchForRefusal(s.reject(err))
 	}
 	return c.prepare(resp)
 }

@@ -28,6 +28,7 @@ func (f *forwarder) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 		stopRenewing = f.waits.keepAlive(call.proxied, call.principal)
 	}
 	resp, err := call.run(ctx)
+	c.call.mayBeQueued = call.mayBeQueued
 	if call.unanswered && !auditedByLeader(req, err) {
 		auditUnanswered(ctx, call.method, req)
 	}
@@ -69,16 +70,19 @@ type forwardedCall struct {
 	waited         bool      // an attempt was not rejected immediately, so the request may be queued
 	unanswered     bool      // an attempt reached a leader but got no response
 	retried        bool      // the request was sent again after that
+	mayBeQueued    bool      // a node that may have been the leader has answered a wait with NOT_LEADER
 }
 
 // run makes attempts until one gets a result other than NOT_LEADER, or no leader is found in time.
 func (c *forwardedCall) run(ctx context.Context) (any, error) {
-	began := time.Now()
+	began, waits := time.Now(), laneOf(c.req) == laneWait
+	mayQueueHere := waits && c.f.m.Status().Leader
 	resp, err := c.handler(ctx, c.req)
 	if !isNotLeader(err) {
 		return resp, err
 	}
 	c.waited = time.Since(began) > retryInterval
+	c.mayBeQueued = mayQueueHere || (waits && c.waited)
 	c.leaderDeadline = time.Now().Add(c.f.leaderTimeout)
 	leave, admitted := c.f.enter(callOf(ctx).conn, laneOf(c.req))
 	if !admitted {
@@ -94,6 +98,7 @@ func (c *forwardedCall) run(ctx context.Context) (any, error) {
 		if resp, again, err = c.decide(ctx, result); !again {
 			return resp, err
 		}
+		c.mayBeQueued = waits
 		c.wait(ctx)
 	}
 	return nil, err
@@ -180,7 +185,7 @@ func (c *forwardedCall) mayBeOpen(err error) bool {
 	case why == reason.NotLeader, why == reason.LevelTooLow:
 		return c.waited
 	case why == reason.ResourceExhausted: // a limit applies before the request is queued
-		return false
+		return c.mayBeQueued
 	}
 	return outcomeOf(err) != reason.Final
 }

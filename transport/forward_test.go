@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -279,7 +280,7 @@ func (l laneConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.C
 func TestForwardedWaitLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &queueingLeader{}
-		f := newForwarder(leader, nil, newGate(Access{}, nil), context.Background(), nil, time.Second)
+		f := newForwarder(leader, roleManager{}, newGate(Access{}, nil), context.Background(), nil, time.Second)
 		here := func(context.Context, any) (any, error) { return nil, lease.ErrNotLeader }
 		client := callOn(&conn{}, "").conn
 		ask := func(ctx context.Context, method string, req any) error {
@@ -347,5 +348,59 @@ func TestUnrequestedAbandonIsIgnored(t *testing.T) {
 		if err != nil || executed != c.executed {
 			t.Errorf("Abandon %s: executed = %t, %v, want %t", c.name, executed, err, c.executed)
 		}
+	}
+}
+
+// scriptedLeader answers calls with the given errors.
+type scriptedLeader struct {
+	lossyLeader
+	errs []error
+}
+
+func (l *scriptedLeader) Leader(context.Context, int) (grpc.ClientConnInterface, context.Context, error) {
+	return l, context.Background(), nil
+}
+
+func (l *scriptedLeader) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
+	l.calls++
+	return toStatus(l.errs[l.calls-1])
+}
+
+// roleManager is a manager that knows only whether it leads.
+type roleManager struct {
+	Manager
+	leads bool
+}
+
+func (m roleManager) Status() lease.Status { return lease.Status{Leader: m.leads} }
+
+// TestRefusalIsVouchedForOnlyWithoutEarlierAttempt checks when a client learns that it need not abandon a
+// refused wait. A deposed leader answers NOT_LEADER, but the request stays queued.
+func TestRefusalIsVouchedForOnlyWithoutEarlierAttempt(t *testing.T) {
+	full := &lease.ExhaustedError{What: "pending commands", Max: 1}
+	for _, c := range []struct {
+		name          string
+		led, fromPeer bool
+		here          error
+		leader        []error
+		want          string
+	}{
+		{name: "refused here", led: true, here: full, want: "false"},
+		{name: "refused by the leader", here: lease.ErrNotLeader, leader: []error{full}, want: "false"},
+		{name: "this node was deposed", led: true, here: lease.ErrNotLeader, leader: []error{full}},
+		{name: "the first leader was deposed", here: lease.ErrNotLeader, leader: []error{lease.ErrNotLeader, full}},
+		{name: "forwarded by a member", led: true, fromPeer: true, here: full},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newForwarder(&scriptedLeader{errs: c.leader}, roleManager{leads: c.led}, newGate(Access{}, nil), t.Context(), nil, time.Minute)
+			ctx := f.gate.as(t.Context(), callOn(&conn{}, ""))
+			callOf(ctx).conn.peer = c.fromPeer
+			req, info := &pb.AcquireRequest{RequestId: 7, Attempt: 1, WaitForever: true}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Acquire_FullMethodName}
+			_, err := f.unary(ctx, req, info, func(context.Context, any) (any, error) { return nil, c.here })
+			got := status.Convert(callOf(ctx).vouchForRefusal(asStatus(err))).Details()[0].(*errdetails.ErrorInfo)
+			if got.GetReason() != ReasonExhausted || got.GetMetadata()["executed"] != c.want {
+				t.Errorf("%s: got %v, want RESOURCE_EXHAUSTED with executed=%q", c.name, got, c.want)
+			}
+		})
 	}
 }

@@ -403,6 +403,7 @@ func answer(r *lease.Reply) *pb.Answer {
 // failure is like toStatus, but returns a message for use on a stream.
 func failure(err error) *pb.Failure {
 	info, problem := details(err)
+	markNotExecuted(info) // no member repeats an operation of a stream
 	return &pb.Failure{
 		Code: int32(reason.Code(info.GetReason())), Message: truncateMessage(err.Error()), Reason: info.GetReason(),
 		Metadata: info.GetMetadata(), Problem: problem,

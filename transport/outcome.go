@@ -8,6 +8,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -68,4 +69,31 @@ func hidesEarlierAttempt(err error) bool {
 		})
 	}
 	return outcomeOf(err) == reason.NotExecuted
+}
+
+// markNotExecuted adds reason.ExecutedKey to a refusal for a limit, and reports whether info is one.
+func markNotExecuted(info *errdetails.ErrorInfo) bool {
+	if info.GetReason() != reason.ResourceExhausted {
+		return false
+	}
+	if info.Metadata == nil {
+		info.Metadata = make(map[string]string)
+	}
+	info.Metadata[reason.ExecutedKey] = "false"
+	return true
+}
+
+// vouchForRefusal applies markNotExecuted to the status of a unary call. Only the member that the client
+// has called knows of every attempt, and an older one would pass on the leader's mark unchecked.
+func (c *call) vouchForRefusal(err error) error {
+	if status.Code(err) != codes.ResourceExhausted || c.conn.peer || c.mayBeQueued {
+		return err
+	}
+	s := status.Convert(err).Proto()
+	for i, detail := range s.GetDetails() {
+		if info := new(errdetails.ErrorInfo); detail.UnmarshalTo(info) == nil && markNotExecuted(info) {
+			s.Details[i], _ = anypb.New(info) // it has just been decoded
+		}
+	}
+	return status.ErrorProto(s)
 }

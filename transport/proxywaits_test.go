@@ -59,7 +59,7 @@ func TestProxyWaitsAreRenewedInBatches(t *testing.T) {
 		leader := &countingLeader{answers: make(chan struct{})}
 		close(leader.answers)
 		stopping, stop := context.WithCancel(context.Background())
-		f := newForwarder(leader, nil, newGate(Access{}, nil), stopping, nil, time.Second)
+		f := newForwarder(leader, roleManager{}, newGate(Access{}, nil), stopping, nil, time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
 		var waits sync.WaitGroup
 		const many = 1000
@@ -92,7 +92,7 @@ func TestAbandonQueueIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &countingLeader{answers: make(chan struct{})}
 		stopping, stop := context.WithCancel(context.Background())
-		f := newForwarder(leader, nil, newGate(Access{}, nil), stopping, nil, time.Minute)
+		f := newForwarder(leader, roleManager{}, newGate(Access{}, nil), stopping, nil, time.Minute)
 		for i := range uint64(maxEnded + maxAbandoners + 1000) {
 			f.waits.abandonLater(&pb.AcquireRequest{RequestId: i + 1}, "")
 		}

@@ -125,6 +125,11 @@ var table = map[string]struct {
 	Unimplemented:      {codes.Unimplemented, Final},
 }
 
+// ExecutedKey is the ErrorInfo metadata entry with which a server guarantees, by the value "false", that
+// a call that failed with ResourceExhausted has left nothing behind. The reason alone describes only
+// the last of the attempts that a member may have made for the call.
+const ExecutedKey = "executed"
+
 // All returns every reason, in no particular order.
 func All() iter.Seq[string] { return maps.Keys(table) }
 
