@@ -147,7 +147,8 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 	}
 	// A deposed leader also returns NOT_LEADER for a queued request, which keeps its position.
 	redirected := e.Reason == reason.NotLeader && a.o.wait != nil && *a.o.wait == 0
-	a.maybeReceived = a.maybeReceived || !isUnsent(err) && !redirected
+	hadNoEffect := isUnsent(err) || redirected || mayForget(e, !a.earlierMaybeReceived, a.req)
+	a.maybeReceived = a.maybeReceived || !hadNoEffect
 	switch {
 	case a.earlierMaybeReceived && e.Reason == reason.ResourceExhausted && e.Field == "":
 		// The server is overloaded and rejected the retry without looking up the request, which
@@ -171,6 +172,16 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 		return answer.GetAcquire().GetHold(), err
 	}
 	return nil, err
+}
+
+// maxForgotten limits the sequence numbers above the lowest open one that the server may never hear of. Each is a gap in
+// its record of ended requests.
+const maxForgotten = 1024
+
+// mayForget reports whether a refused request needs no Abandon.
+func mayForget(e *Error, isFirst bool, req *pb.AcquireRequest) bool {
+	lowest := req.GetLowestOpenRequestId()
+	return e.notExecuted && isFirst && (lowest == 0 || req.GetRequestId()-lowest < maxForgotten)
 }
 
 // hasEnded reports whether err means that the request has ended on the server. That is not

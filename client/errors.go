@@ -127,10 +127,11 @@ type Error struct {
 	ReasonGiven  string      // the reason that was given for the recall or break
 	Revision     uint64      // the hold's current metadata revision
 
-	cluster    string // the server's cluster ID, if it rejected a request meant for another cluster
-	permanent  bool   // retries will fail until flags or files are changed
-	noListener bool   // no server is listening on the endpoint
-	rerouted   bool   // the client has already decided where the next attempt goes
+	cluster     string // the server's cluster ID, if it rejected a request meant for another cluster
+	permanent   bool   // retries will fail until flags or files are changed
+	noListener  bool   // no server is listening on the endpoint
+	rerouted    bool   // the client has already decided where the next attempt goes
+	notExecuted bool   // see reason.ExecutedKey
 }
 
 // Error returns the server's one-line message.
@@ -339,6 +340,7 @@ func toError(err error) *Error {
 		switch d := d.(type) {
 		case *errdetails.ErrorInfo:
 			e.Reason, e.Leader, e.cluster = d.GetReason(), d.GetMetadata()["leader"], d.GetMetadata()["cluster"]
+			e.notExecuted = d.GetMetadata()[reason.ExecutedKey] == "false"
 		case *pb.Problem:
 			e.setProblem(d)
 		}

@@ -8,6 +8,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 type fakeEndpoint struct {
@@ -87,6 +91,8 @@ func (c *ruleCase) apply(event string, args []string, want string) (action strin
 		return dialOrWait(c.rebalances.allow(at, maxRebalancePause, longest))
 	case "repeat":
 		return milliseconds(repeatAfter(d))
+	case "refused":
+		return afterRefusal(args)
 	}
 	if event == "endpoints" || c.choice.current != nil {
 		return c.applyToChoice(event, args, d)
@@ -161,4 +167,14 @@ func (c *ruleCase) applyToChoice(event string, args []string, d time.Duration) (
 		return "an unknown event"
 	}
 	return action
+}
+
+func afterRefusal(args []string) (action string) {
+	e := failureError(&pb.Failure{Code: int32(codes.ResourceExhausted), Reason: strings.Trim(args[0], "-"), Metadata: map[string]string{"executed": args[1]}})
+	id, _ := strconv.ParseUint(args[3], 10, 64)
+	lowest, _ := strconv.ParseUint(args[4], 10, 64)
+	if mayForget(e, args[2] == "first", &pb.AcquireRequest{RequestId: id, LowestOpenRequestId: lowest}) {
+		return "forget"
+	}
+	return "abandon"
 }

@@ -310,6 +310,7 @@ func (s *stream) do(ctx context.Context, op *pb.Operation, opts attemptOptions) 
 func failureError(f *pb.Failure) *Error {
 	e := &Error{
 		Code: codes.Code(f.GetCode()), Message: f.GetMessage(), Reason: f.GetReason(), Leader: f.GetMetadata()["leader"],
+		notExecuted: f.GetMetadata()[reason.ExecutedKey] == "false",
 	}
 	if f.GetProblem() != nil {
 		e.setProblem(f.GetProblem())

@@ -48,6 +48,7 @@ type faultyServer struct {
 	stop    func()       // stops the server and waits for it
 
 	httpAddress atomic.Value // the server's HTTP address; only with -http
+	maxLocks    int          // 0 for the default
 
 	late    lateResponses
 	traffic traffic
@@ -127,7 +128,7 @@ func (h *faultyServer) restart() error {
 	h.address.Store(l.Addr().String())
 	h.stop()
 	cfg := server.Config{Listener: l, InMemory: h.dataDir == "", DataDir: h.dataDir, DrainTimeout: time.Second, Clock: clockwork.NewRealClock()}
-	cfg.AuditLog = h.audit
+	cfg.AuditLog, cfg.Bounds.MaxLocks = h.audit, h.maxLocks
 	if *overHTTP {
 		cfg.HTTPAddress = "127.0.0.1:0"
 	}
@@ -188,6 +189,9 @@ func (h *faultyServer) do(harm string, args ...string) (err error) {
 		if h.dataDir, err = os.MkdirTemp("", "conformance"); err != nil {
 			return err
 		}
+		return h.restart()
+	case "limit":
+		h.maxLocks = 1
 		return h.restart()
 	case "restart":
 		return h.restart()

@@ -9,6 +9,8 @@ import pytest
 
 from distlock.backoff import MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, DialLimit, renewal_pause, repeat_after, round_pause
 from distlock.choice import Choice, State
+from distlock.errors import Code, from_failure, may_forget
+from distlock.proto import stream_pb2, v1_pb2 as pb
 from distlock.silence import Circumstances, Silence, tick_interval
 
 RULES = pathlib.Path(__file__).resolve().parents[2] / "conformance" / "rules"
@@ -28,6 +30,12 @@ def dial_or_wait(dials: bool) -> str:
     return "dial" if dials else "wait"
 
 
+def after_refusal(reason: str, executed: str, attempt: str, id: str, lowest: str) -> str:
+    error = from_failure(stream_pb2.Failure(code=Code.RESOURCE_EXHAUSTED, reason=reason.strip("-"), metadata={"executed": executed}))
+    request = pb.AcquireRequest(attempt=1 if attempt == "first" else 2, request_id=int(id), lowest_open_request_id=int(lowest))
+    return "forget" if may_forget(error, request) else "abandon"
+
+
 class Case:
     """The objects of one case. Each apply method returns the action, or None if there is none."""
 
@@ -37,6 +45,8 @@ class Case:
         self.limits = {"dial": DialLimit(MAX_DIAL_PAUSE), "rebalance": DialLimit(MAX_REBALANCE_PAUSE)}
 
     def apply(self, event: str, arguments: List[str], ticks: int) -> Optional[str]:
+        if event == "refused":
+            return after_refusal(*arguments)
         if event == "endpoints":
             self.choice = self.choice or Choice([Endpoint(number) for number in range(len(arguments))])
             for endpoint, state in zip(self.choice.all, arguments):

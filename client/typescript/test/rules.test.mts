@@ -5,6 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { DialLimit, MAX_DIAL_PAUSE, MAX_REBALANCE_PAUSE, renewalPause, repeatAfter, roundPause } from "../src/worker/backoff.js";
 import { Choice, type State, STATES } from "../src/worker/choice.js";
+import { fromFailure, mayForget } from "../src/worker/failure.js";
 import { AdaptiveTimeout, Circumstances, Silence } from "../src/worker/silence.js";
 
 const directory = new URL("../../../../conformance/rules/", import.meta.url);
@@ -65,7 +66,21 @@ function choiceEvents(): Events {
   };
 }
 
-const TABLES: Partial<Record<string, () => Events>> = { "choice.txt": choiceEvents, "pauses.txt": pauseEvents, "silence.txt": silenceEvents };
+function refusalEvents(): Events {
+  return {
+    refused: ([reason, executed, attempt, requestId, lowestOpenRequestId]) => {
+      const error = fromFailure({ code: 8, message: "", reason: reason.replace("-", ""), metadata: { executed } });
+      return mayForget(error, attempt === "first", { requestId, lowestOpenRequestId }) ? "forget" : "abandon";
+    },
+  };
+}
+
+const TABLES: Partial<Record<string, () => Events>> = {
+  "choice.txt": choiceEvents,
+  "pauses.txt": pauseEvents,
+  "refusals.txt": refusalEvents,
+  "silence.txt": silenceEvents,
+};
 
 function expandRepeats(action: string): string[] {
   return (action.match(/\S+/g) ?? []).flatMap((item) => {

@@ -8,7 +8,7 @@ from .backoff import MIN_QUEUED, Backoff
 from .calls import FOREVER, Call
 from .clock import now
 from .core import Core
-from .errors import DeniedError, DistlockError, InvalidError, TransientError, UnauthenticatedError, is_definite, is_unsent
+from .errors import DeniedError, DistlockError, InvalidError, TransientError, UnauthenticatedError, is_definite, is_unsent, may_forget
 from .holds import Wanted
 from .leases import LeaseState, seconds
 from .proto import v1_pb2 as pb
@@ -86,7 +86,7 @@ class Attempts:
             # A retry can be rejected for its credentials, arguments or feature level while the first attempt is still queued.
             too_low = isinstance(error, DistlockError) and error.reason == "LEVEL_TOO_LOW"
             return self.request.attempt > 1 and (isinstance(error, (DeniedError, InvalidError, UnauthenticatedError)) or too_low)
-        return not is_unsent(error)
+        return not is_unsent(error) and not may_forget(error, self.request)
 
     def abandon(self) -> "asyncio.Task[None]":
         """Abandons the request in the background. Its grant must not have reached the caller."""

@@ -56,6 +56,8 @@ class InvalidError(DistlockError):
 class ExhaustedError(DistlockError):
     """A server limit was reached."""
 
+    _not_executed = False  # the server guarantees that the call has left nothing behind
+
 
 class DeniedError(DistlockError):
     """The server's policy does not allow the request."""
@@ -262,7 +264,10 @@ def _convert(number: int, message: str, info: details_pb2.ErrorInfo, problem: pb
     kind = _BY_REASON.get(info.reason) or _BY_CODE.get(code) or DistlockError
     if info.reason == "WAIT_TIMEOUT" and problem.obstacles:
         message = _not_free(problem.obstacles[0])
-    return kind(message, info.reason or code.name, problem)
+    error = kind(message, info.reason or code.name, problem)
+    if isinstance(error, ExhaustedError):
+        error._not_executed = info.metadata.get("executed") == "false"
+    return error
 
 
 def _not_free(lock: pb.Obstacle) -> str:
@@ -305,6 +310,17 @@ def may_have_executed(error: DistlockError) -> bool:
     """Reports whether a server may have executed the request."""
     was_stopped = isinstance(error, TransientError) and (error.unsent or error.permanent)
     return error.reason not in _NOT_EXECUTED and not was_stopped
+
+
+# Limits the sequence numbers above the lowest open one that the server may never hear of. Each is a gap in its record of ended requests.
+_MAX_FORGOTTEN = 1024
+
+
+def may_forget(error: BaseException, request: pb.AcquireRequest) -> bool:
+    """Reports whether a request needs no Abandon after its latest attempt was refused with error."""
+    lowest = request.lowest_open_request_id
+    is_near = not lowest or request.request_id - lowest < _MAX_FORGOTTEN
+    return isinstance(error, ExhaustedError) and error._not_executed and request.attempt == 1 and is_near
 
 
 def describe_failures(reasons: Mapping[Any, DistlockError]) -> str:

@@ -8,7 +8,7 @@ import { randomRequestId } from "../random.js";
 import { Backoff, MIN_QUEUED } from "./backoff.js";
 import { Cancellation, type Signal, unlessAborted } from "./cancellation.js";
 import type { Context } from "./context.js";
-import { isDefinite, lostFrom, type Transient } from "./failure.js";
+import { isDefinite, lostFrom, mayForget, type Transient } from "./failure.js";
 import { Hold } from "./hold.js";
 import { type LeaseReport, LeaseState } from "./lease.js";
 import { HoldLimit } from "./limit.js";
@@ -99,7 +99,8 @@ export class Acquisition implements Waiter {
       }
     } catch (error) {
       // A retry can be rejected, for example for its token, while an earlier attempt is still queued.
-      const rejectedAtOnce = isDefinite(error) && this.#attempt === 1 && !this.#granted && error !== this.#call.signal.reason;
+      const isFirstAnswer = this.#attempt === 1 && !this.#granted && error !== this.#call.signal.reason;
+      const rejectedAtOnce = (isDefinite(error) && isFirstAnswer) || mayForget(error, isFirstAnswer, this.#ids);
       // A refusal ends the request, but an earlier attempt may have closed the locks.
       const refused = error instanceof NotAcquiredError && !this.#args.fields.holdAtLeast;
       if (!refused && !rejectedAtOnce) this.#abandon();

@@ -29,6 +29,9 @@ export class Transient extends Error {
 /** The server has no connection to spare for a wait or watch. Nothing has changed. */
 export class NoRoomError extends errors.ExhaustedError {}
 
+/** The server guarantees that the call has left nothing behind. */
+class NotExecutedError extends errors.ExhaustedError {}
+
 export function noResponse(silentSince = Infinity): Transient {
   return new Transient("no response", { silent: true, silentSince });
 }
@@ -96,6 +99,7 @@ export function fromFailure(failure: Failure): Error {
     return new Transient(message || reason, { reason, unsent, cluster: failure.metadata?.cluster ?? "" });
   }
   if (message.endsWith(": unknown field")) return new errors.LevelTooLowError(`the server is too old for this client (${message}); upgrade it`, "LEVEL_TOO_LOW");
+  if (reason === "RESOURCE_EXHAUSTED" && failure.metadata?.executed === "false") return new NotExecutedError(message, reason, problem);
   const obstacle = reason === "WAIT_TIMEOUT" ? problem?.obstacles[0] : undefined;
   return new (BY_REASON[reason] ?? BY_CODE[code] ?? errors.DistlockError)(obstacle ? describeObstacle(obstacle) : message, reason, problem);
 }
@@ -133,6 +137,15 @@ function mismatch(message: string): Transient {
 /** Reports whether an error is the server's final answer, which leaves no doubt about the outcome. */
 export function isDefinite(error: unknown): error is errors.DistlockError {
   return error instanceof errors.DistlockError && !["UNAVAILABLE", "OUTCOME_UNKNOWN", "INTERNAL", "RESOURCE_EXHAUSTED", "LOST", "RELEASED", "CLOSED"].includes(error.reason);
+}
+
+/** Limits the sequence numbers above the lowest open one that the server may never hear of. Each is a gap in its record of ended requests. */
+const MAX_FORGOTTEN = 1024;
+
+/** Reports whether a refused request needs no abandon. */
+export function mayForget(error: unknown, isFirst: boolean, ids: { requestId: string; lowestOpenRequestId?: string }): boolean {
+  const lowest = Number(ids.lowestOpenRequestId ?? 0);
+  return error instanceof NotExecutedError && isFirst && (lowest === 0 || Number(ids.requestId) - lowest < MAX_FORGOTTEN);
 }
 
 /** Converts the server's report of an ended hold or lease. The server forgets causes after a while. */

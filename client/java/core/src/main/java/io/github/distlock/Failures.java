@@ -24,8 +24,15 @@ final class Failures {
     private static final Set<Integer> PROXY_STATUSES = Set.of(408, 429, 499);
     /** A proxy's objections to the credentials or the size of a request, which no retry overcomes. */
     private static final Set<Integer> REQUEST_STATUSES = Set.of(401, 407, 413, 414, 431);
+    /** Limits the sequence numbers above the lowest open one that the server may never hear of. Each is a gap in its record of ended requests. */
+    private static final long MAX_FORGOTTEN = 1024;
 
     private Failures() {}
+
+    /** Reports whether a request that a limit has refused needs no abandon. {@code lowestOpen} is 0 without an explicit lease. */
+    static boolean mayForget(DistlockException error, boolean isFirst, long id, long lowestOpen) {
+        return error.refusal != null && error.refusal.notExecuted() && isFirst && (lowestOpen == 0 || id - lowestOpen < MAX_FORGOTTEN);
+    }
 
     /** Converts an error response, which may come from a proxy or an unrelated server. */
     static DistlockException fromResponse(int status, String body) {
@@ -49,7 +56,7 @@ final class Failures {
         return switch (reason) {
             case "LOCK_HELD", "WAIT_TIMEOUT" -> new NotAcquiredException(reason, message);
             case "NOT_HELD", "LEASE_ENDED", "LEASE_NOT_FOUND" -> LockLostException.reported("lease", failure.object("problem"));
-            default -> refusal(reason, message, failure.object("problem"));
+            default -> refusal(reason, message, failure);
         };
     }
 
@@ -122,8 +129,10 @@ final class Failures {
         return Stream.iterate(error, Objects::nonNull, Throwable::getCause);
     }
 
-    private static DistlockException refusal(String reason, String message, Json problem) {
-        return new DistlockException(reason, message, new Refusal(problem.number("revision"), problem.text("field")));
+    private static DistlockException refusal(String reason, String message, Json failure) {
+        Json problem = failure.object("problem");
+        boolean notExecuted = failure.object("metadata").text("executed").equals("false");
+        return new DistlockException(reason, message, new Refusal(problem.number("revision"), problem.text("field"), notExecuted));
     }
 
     private static AttemptFailure foreign(int status, String body) {

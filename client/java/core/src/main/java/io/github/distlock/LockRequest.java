@@ -22,6 +22,7 @@ final class LockRequest implements AutoCloseable {
     private final List<String> names;
     private final Map<String, Object> fields;
     private final String id;
+    private final String lowestOpen;
     private final long ttl;
     private final long holdAtLeast;
     private final WaitTime waitTime;
@@ -35,6 +36,8 @@ final class LockRequest implements AutoCloseable {
     private @Nullable LeaseReport leaseBefore;
     private boolean granted;
     private boolean settled;
+    /** A limit has refused the request, but it must be abandoned all the same. */
+    private boolean refusedInDoubt;
 
     LockRequest(Session session, Call call, @Nullable LeaseState lease, List<String> names, LockOptions options, long waitEnd) {
         this.session = session;
@@ -44,13 +47,14 @@ final class LockRequest implements AutoCloseable {
         waitTime = new WaitTime(session.now(), waitEnd, call.deadline);
         holdAtLeast = options.holdAtLeastNanos();
         id = lease == null ? RandomIds.next() : lease.requests.open();
+        lowestOpen = lease == null ? "0" : lease.requests.lowestOpen();
         ttl = lease == null ? options.ttl : lease.ttl;
         fields = new HashMap<>(options.fields);
         fields.putAll(Map.of("names", names, "requestId", id, "holdLimits", true));
         if (lease == null) {
             fields.putAll(Map.of("ttl", Duration.ofNanos(ttl), "owner", session.owner));
         } else {
-            fields.putAll(Map.of("leaseId", lease.id, "lowestOpenRequestId", lease.requests.lowestOpen()));
+            fields.putAll(Map.of("leaseId", lease.id, "lowestOpenRequestId", lowestOpen));
         }
         maintenance = new Alarm(session, this::maintain);
         connectionCheck = new Alarm(session, this::replaceUnconfirmedRequest);
@@ -64,7 +68,13 @@ final class LockRequest implements AutoCloseable {
                 connectionCheck.set(waitTime.repeatTime());
             }
         }
-        Call.Reply reply = call.retry(this::nextAttempt, waitTime.end() > session.now());
+        Call.Reply reply;
+        try {
+            reply = call.retry(this::nextAttempt, waitTime.end() > session.now());
+        } catch (DistlockException e) {
+            refusedInDoubt = e.reason().equals("RESOURCE_EXHAUSTED") && !Failures.mayForget(e, !wasRepeated(), Long.parseLong(id), Long.parseLong(lowestOpen));
+            throw e;
+        }
         synchronized (session) {
             granted = true;
             clearAlarms();
@@ -107,7 +117,7 @@ final class LockRequest implements AutoCloseable {
         if (lease != null) {
             lease.requests.close(id);
         }
-        boolean delivered = call.takeDelivered();
+        boolean delivered = call.takeDelivered() || refusedInDoubt;
         if (settled || !delivered) {
             return;
         }

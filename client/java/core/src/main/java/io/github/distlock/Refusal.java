@@ -7,5 +7,6 @@ import java.io.Serializable;
  *
  * @param revision with REVISION_DISAGREES, the current revision
  * @param field the request field at fault, or an empty string
+ * @param notExecuted the server guarantees that the call has left nothing behind
  */
-record Refusal(long revision, String field) implements Serializable {}
+record Refusal(long revision, String field, boolean notExecuted) implements Serializable {}

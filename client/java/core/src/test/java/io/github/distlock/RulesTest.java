@@ -78,10 +78,17 @@ class RulesTest {
                 case "interval" -> millis(Silence.tickInterval(ttl));
                 case "ticks" -> Stream.generate(this::tick).limit(ticks).collect(Collectors.joining(" "));
                 case "redial" -> dialOrWait(silence.redial(time(args), circumstances()));
+                case "refused" -> afterRefusal(args);
                 case "failed" -> failOver();
                 case "renewed" -> renewed(time(args));
                 default -> update(event, args);
             };
+        }
+
+        private static String afterRefusal(List<String> args) {
+            String body = "{\"code\":8,\"reason\":\"%s\",\"metadata\":{\"executed\":\"%s\"}}".formatted(args.get(0).replace("-", ""), args.get(1));
+            boolean isFirst = args.get(2).equals("first");
+            return Failures.mayForget(Failures.fromResponse(429, body), isFirst, Long.parseLong(args.get(3)), Long.parseLong(args.get(4))) ? "forget" : "abandon";
         }
 
         private String update(String event, List<String> args) {
