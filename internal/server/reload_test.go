@@ -431,7 +431,7 @@ func TestRejectedCertificatesAreAudited(t *testing.T) {
 			t.Fatalf("%d lines:\n%s", len(lines), text)
 		}
 		for _, line := range lines { // the connections ended at about the same time
-			for _, part := range []string{`"principal":""`, `"outcome":"denied"`, `"from":"127.0.0.1:`} {
+			for _, part := range []string{`"principal":""`, `"outcome":"denied"`, `"from":"127.0.0.1`} {
 				if !strings.Contains(line, part) {
 					t.Errorf("no %s in %s", part, line)
 				}

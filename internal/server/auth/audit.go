@@ -273,6 +273,7 @@ func (a *Audit) write() {
 			a.endWindow()
 		case <-a.wake:
 			a.switchFile()
+			a.endWindow() // so that the new file gets a full line for each denial
 		case <-a.stop:
 			for len(a.queue) > 0 { // Record adds nothing after Close
 				a.writeBatch(<-a.queue)

@@ -14,6 +14,8 @@ const (
 	// maxSummaries limits the kinds of events that a window keeps apart. The rest count under otherPrincipals.
 	maxSummaries    = 1000
 	otherPrincipals = "(others)"
+	// reasonKeyBytes is the part of a reason that tells events apart. That of an expired certificate goes on with the current time.
+	reasonKeyBytes = 64
 )
 
 // eventKind identifies the events that one summary line stands for.
@@ -26,7 +28,7 @@ type eventKind struct {
 
 func kindOf(e Event) eventKind {
 	kind := eventKind{
-		principal: e.Principal, verb: e.Verb, outcome: e.Outcome, reason: e.Reason, issuer: e.Issuer, check: e.Check,
+		principal: e.Principal, verb: e.Verb, outcome: e.Outcome, reason: e.Reason[:min(len(e.Reason), reasonKeyBytes)], issuer: e.Issuer, check: e.Check,
 		name: e.Name, host: e.From, member: e.Member, note: e.Note, reasonGiven: e.ReasonGiven,
 	}
 	if host, _, err := net.SplitHostPort(e.From); err == nil { // each connection has another port
@@ -71,9 +73,10 @@ func (t *tally) omit(e Event) {
 	}
 	s := t.summary(kind)
 	if s.LeftOut == 0 {
-		s.Name, s.From = name, host
+		s.Name, s.From, s.Reason = name, host, e.Reason
 	}
-	s.Name, s.From, s.LeftOut = commonPrefix(s.Name, name), commonPrefix(s.From, host), s.LeftOut+1
+	s.Name, s.From, s.Reason = commonPrefix(s.Name, name), commonPrefix(s.From, host), commonPrefix(s.Reason, e.Reason)
+	s.LeftOut++
 }
 
 // summary returns the summary line for a kind of event, and creates it if necessary.
@@ -83,7 +86,7 @@ func (t *tally) summary(k eventKind) *Event {
 	}
 	if t.byKind[k] == nil {
 		t.byKind[k] = &Event{
-			Principal: k.principal, Verb: k.verb, Outcome: k.outcome, Reason: k.reason, Issuer: k.issuer, Check: k.check,
+			Principal: k.principal, Verb: k.verb, Outcome: k.outcome, Issuer: k.issuer, Check: k.check,
 			Member: k.member, Note: k.note, ReasonGiven: k.reasonGiven, Lease: k.lease,
 		}
 		t.summaries = append(t.summaries, t.byKind[k])

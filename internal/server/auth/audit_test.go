@@ -231,7 +231,12 @@ func TestAuditSummarizesDenials(t *testing.T) {
 		a.Record(other)
 		a.Record(done)
 		a.Record(done)
-		time.Sleep(summaryWindow) // the timer ends this window, and Close the next
+		time.Sleep(summaryWindow) // the timer ends this window, and Reopen and Close the next two
+		loop()
+		if err := a.Reopen(); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
 		loop()
 		mustClose(t, a)
 
@@ -241,7 +246,7 @@ func TestAuditSummarizesDenials(t *testing.T) {
 		for i := range got {
 			got[i].Time = time.Time{}
 		}
-		if want := []Event{first, other, done, done, summary, first, summary}; !reflect.DeepEqual(got, want) || a.Failures() != 0 {
+		if want := []Event{first, other, done, done, summary, first, summary, first, summary}; !reflect.DeepEqual(got, want) || a.Failures() != 0 {
 			t.Errorf("lines = %+v with %d failures, want %+v", got, a.Failures(), want)
 		}
 	})
@@ -261,6 +266,17 @@ func TestTallyMergesVaryingDenials(t *testing.T) {
 	}
 	if !tally.admit(Event{Principal: "bob", Outcome: Denied}) {
 		t.Error("another principal's first denial got no line")
+	}
+}
+
+func TestTallyIgnoresTheTimeInAReason(t *testing.T) {
+	const reason = "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 12:00:0"
+	var tally tally
+	for second := range 10 {
+		tally.admit(Event{Outcome: Denied, Reason: fmt.Sprint(reason, second)})
+	}
+	if got := tally.summaries; len(got) != 1 || got[0].Reason != reason+"…" || got[0].LeftOut != 9 {
+		t.Errorf("%d summaries, first %+v; want one for 9 denials", len(got), got[0])
 	}
 }
 

@@ -106,7 +106,9 @@ func (all *auditedCluster) stopAndReadAudits() map[string][]auth.Event {
 			if err := json.Unmarshal([]byte(line), &e); err != nil {
 				all.t.Fatal(err)
 			}
-			events[e.From] = append(events[e.From], e)
+			if !strings.HasPrefix(e.Note, "reload: ") {
+				events[e.From] = append(events[e.From], e)
+			}
 		}
 	}
 	return events
@@ -211,12 +213,13 @@ func compareAudits(t *testing.T, route, policy string, callers []string) {
 	all.isCut.Store(route == "lost leader")
 	var running sync.WaitGroup
 	for _, pair := range calls {
-		running.Go(pair[0].run)
-		running.Go(pair[1].run)
-		if route != "lost leader" {
-			running.Wait()
+		for _, call := range pair {
+			running.Go(call.run)
+			if route != "lost leader" {
+				running.Wait()
+			}
+			all.endDenialWindow()
 		}
-		all.endDenialWindow()
 	}
 	running.Wait()
 
@@ -246,8 +249,9 @@ func compareAudits(t *testing.T, route, policy string, callers []string) {
 func (all *auditedCluster) endDenialWindow() {
 	synctest.Wait()
 	for _, r := range all.Cluster {
-		r.Clock.Advance(time.Second)
+		r.Reload()
 	}
+	synctest.Wait()
 }
 
 func TestReusedIDHidesNoBreak(t *testing.T) {
