@@ -36,7 +36,8 @@ func init() {
 			if method != pb.LeaseService_Revoke_FullMethodName || done.Swap(true) {
 				return call(request)
 			}
-			s, _ := status.New(reason.Code(args[0]), "refused").WithDetails(&errdetails.ErrorInfo{Reason: args[0], Metadata: map[string]string{"cluster": args[len(args)-1]}})
+			info := &errdetails.ErrorInfo{Reason: args[0], Metadata: map[string]string{"cluster": args[len(args)-1]}}
+			s, _ := status.New(reason.Code(args[0]), "refused").WithDetails(info)
 			return nil, s.Err()
 		})
 	}

@@ -88,7 +88,8 @@ class RulesTest {
         private static String afterRefusal(List<String> args) {
             String body = "{\"code\":8,\"reason\":\"%s\",\"metadata\":{\"executed\":\"%s\"}}".formatted(args.get(0).replace("-", ""), args.get(1));
             boolean isFirst = args.get(2).equals("first");
-            return Failures.mayForget(Failures.fromResponse(429, body), isFirst, Long.parseLong(args.get(3)), Long.parseLong(args.get(4))) ? "forget" : "abandon";
+            DistlockException error = Failures.fromResponse(429, body);
+            return Failures.mayForget(error, isFirst, Long.parseLong(args.get(3)), Long.parseLong(args.get(4))) ? "forget" : "abandon";
         }
 
         private String update(String event, List<String> args) {
