@@ -106,6 +106,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 	if options := c.options(); options != nil {
 		a.editTerms().options = options
 	}
+	m.bytes += a.bytes()
 	if !free {
 		m.enqueue(l, a)
 		return Result{Lease: l.id, Waiting: true}

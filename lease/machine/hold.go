@@ -53,6 +53,7 @@ func (m *Machine) setMetadata(c *SetMetadata) Result {
 	}
 	// Advance the revision even if the metadata is unchanged. Otherwise a delayed older call
 	// that replaces the same revision would undo this one.
+	m.bytes += metadataBytes(c.Metadata) - metadataBytes(n.metadata)
 	n.lease, n.metadata, n.replaced = l.id, c.Metadata, n.revision
 	m.emitAcquisition(EventChanged, l, a).ByPrincipal = m.by.Principal
 	n.revision = m.revision
@@ -78,7 +79,9 @@ func (m *Machine) recall(c *Recall) Result {
 		if n.recall != nil { // the time only shrinks, so an existing mark stays valid
 			r.Within, r.Left = min(r.Within, n.recall.Within), n.recall.Left
 		}
+		m.bytes -= n.bytes()
 		n.lease, n.recall = a.lease, r
+		m.bytes += n.bytes()
 		m.notes.Set(a.token, n)
 		e := m.emitAcquisition(EventRecalled, m.lease(a.lease), a)
 		e.By, e.ByPrincipal, e.Recall = c.By, m.by.Principal, r

@@ -44,6 +44,7 @@ func (m *Machine) makeLease(l *lease) {
 	l.id, l.since = LeaseID(m.leaseIDs), m.stamp
 	m.index(l)
 	m.countLease(l, 1)
+	m.addLeaseBytes(l, 1)
 	m.recordTTL(l.ttl())
 	m.emitLease(EventLeaseGranted, l).TTL = l.ttl()
 }
@@ -119,13 +120,14 @@ func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
 	}
 	m.unindex(l)
 	m.countLease(l, -1)
+	m.addLeaseBytes(l, -1)
 	m.setCause(m.emitLease(EventLeaseEnded, l), cause, by)
 	end := tombstone{revision: m.revision, lease: l.id, leaseEnd: true, cause: cause, parties: m.partiesOf(l, by), at: m.stamp}
 	if request := l.request(); request < AnonymousRequest {
 		end.request = request
 	}
 	if l.implicit() {
-		end.token, end.names = l.acq.token, l.acq.names()
+		end.token, end.names = l.acq.token, l.acq.namesToKeep()
 	}
 	m.remember(&end)
 }
@@ -143,8 +145,10 @@ func (m *Machine) recordLost(l *lease, lost Lost) *lease {
 	s := *l.session
 	if len(s.lost) == maxLost {
 		m.level.countDropped(&s, s.lost[0].Token)
+		m.bytes -= s.lost[0].bytes()
 		s.lost = s.lost[1:]
 	}
+	m.bytes += lost.bytes()
 	s.lost = append(slices.Clip(s.lost), lost) // copy, because a view may share the old list
 	return m.setSession(l, &s)
 }

@@ -43,6 +43,8 @@ type Machine struct {
 	terms     handleCache[leaseTerms]
 	parties   handleCache[parties]
 
+	termUses map[unique.Handle[leaseTerms]]int // live leases, by their terms
+
 	slotLists *btree.BTreeG[indexEntry] // acquisitions with a slot list, by lock and position; not part of a View
 
 	// Backing arrays for events and results, to save allocations.
@@ -76,6 +78,7 @@ type state struct {
 	waits  int // waiting acquisitions
 	grants int // granted acquisitions
 	holds  int // (lock, holder) pairs
+	bytes  int // see totalBytes
 
 	leases  *btree.Map[LeaseID, *lease]
 	acqs    *btree.BTreeG[leaseEntry]     // acquisitions under explicit leases, by lease and request
@@ -385,6 +388,7 @@ func NewAt(base uint64, level Level) *Machine {
 		implicit:  make(tokenSet),
 		requests:  make(map[RequestID]LeaseID),
 		closed:    make(map[grantKey][]string),
+		termUses:  make(map[unique.Handle[leaseTerms]]int),
 		slotLists: table(lessIndexEntry),
 		by:        &noCaller,
 	}
@@ -582,6 +586,7 @@ func (m *Machine) insert(l *lease, a *acquisition) {
 // remove is the reverse of insert. The caller must also drop an implicit lease.
 func (m *Machine) remove(l *lease, a *acquisition) {
 	m.countLocks(l.principal(), -len(a.names()))
+	m.bytes -= a.bytes()
 	m.unindexSlotList(a)
 	if a.actor != "" {
 		m.actors.Delete(indexEntry{key: actorKey(l.principal(), a.actor), n: a.position})

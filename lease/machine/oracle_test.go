@@ -1729,6 +1729,9 @@ func TestOracle(t *testing.T) {
 			// The twin goes through a snapshot and a restore at every step.
 			twin = restored(t, snapshotOf(t, twin))
 			twin.Apply(decoded)
+			if a, b := m.Counts(), twin.Counts(); a != b {
+				t.Fatalf("step %d %T%+v: counts = %+v, but the twin has %+v", step, c, c, a, b)
+			}
 			if a, b := snapshotOf(t, m), snapshotOf(t, twin); !bytes.Equal(a, b) {
 				t.Fatalf("step %d %T%+v: the twin differs\n%s\ntwin:\n%s", step, c, c, show(&m.state), show(&twin.state))
 			}

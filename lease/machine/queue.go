@@ -67,7 +67,9 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 	} else {
 		delete(m.tokens, a.token)
 	}
-	m.notes.Delete(a.token)
+	if n, ok := m.notes.Delete(a.token); ok {
+		m.bytes -= n.bytes()
+	}
 	m.grants--
 	e := m.emitAcquisition(EventHoldEnded, l, a)
 	e.Since = a.since
@@ -79,7 +81,7 @@ func (m *Machine) endHold(l *lease, a *acquisition, cause EndCause, by string) {
 		}
 	}
 	if !l.implicit() { // an implicit lease shares a tombstone with its hold
-		m.remember(&tombstone{revision: rev, lease: l.id, token: a.token, names: a.names(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
+		m.remember(&tombstone{revision: rev, lease: l.id, token: a.token, names: a.namesToKeep(), cause: cause, parties: m.partiesOf(l, by), at: m.stamp})
 	}
 }
 
@@ -89,6 +91,7 @@ func (m *Machine) startDelay(name string, delay Delay) {
 	delay.ID, delay.Since = m.revision+1, m.stamp
 	m.editLock(name).editTraits().delays++
 	m.delays.Set(delayEntry{name, delay})
+	m.bytes += delay.bytes(name)
 	m.indexGrant(delay.Grant, name)
 	m.emitDelay(EventDelayStarted, name, delay)
 }
@@ -104,6 +107,7 @@ func (m *Machine) endDelay(c *EndDelay) Result {
 // removeDelay ends one of a lock's delays, and returns its event. The caller must call settle.
 func (m *Machine) removeDelay(name string, delay Delay) *Event {
 	m.delays.Delete(delayEntry{name, delay})
+	m.bytes -= delay.bytes(name)
 	m.unindexGrant(delay.Grant, name)
 	k := m.editLock(name)
 	k.editTraits().delays--

@@ -336,6 +336,7 @@ func (m *Machine) declare(c *Declare) Result {
 	m.emitLock(EventDeclared, c.Name).ByPrincipal = m.by.Principal
 	t := m.editLock(c.Name).editTraits()
 	t.declared, t.created = true, m.level.created(m.revision)
+	m.bytes += declaredBytes(c.Name)
 	return Result{}
 }
 
@@ -350,6 +351,7 @@ func (m *Machine) undeclare(c *Undeclare) Result {
 	k = m.editLock(c.Name)
 	t := k.editTraits()
 	t.declared, t.created, t.clock, t.expires = false, 0, 0, 0
+	m.bytes -= declaredBytes(c.Name)
 	m.emitLock(EventUndeclared, c.Name).ByPrincipal = m.by.Principal
 	m.dropIfIdle(c.Name, k)
 	m.breakHolds(m.holdersOf(c.Name), EndUndeclared, "")

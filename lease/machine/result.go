@@ -357,4 +357,5 @@ type Counts struct {
 	Leases, Locks, Waiters, Holds, Remembered int
 
 	Marks int // marked leases
+	Bytes int // an estimate of the state's memory
 }

@@ -85,6 +85,7 @@ func Restore(read func(p []byte) (int, error)) (*Machine, error) {
 	if r.err != nil {
 		return nil, fmt.Errorf("restoring a snapshot: %w", r.err)
 	}
+	m.restoreBytes()
 	return m, nil
 }
 

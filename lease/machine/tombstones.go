@@ -92,6 +92,7 @@ type generation struct {
 	first, next uint64
 	chunks      []*[tombstonesPerChunk]tombstone
 	names       uint64 // bytes of lock names, including forgotten ones (since level 6)
+	bytes       int    // the sum of tombstone.bytes
 	// traces holds the last token of every lock that had a lost hold in this generation, so
 	// that the former holder can learn whether the lock has been granted since.
 	traces *btree.Map[string, fence.Token]
@@ -134,7 +135,7 @@ func (m *memory) view() memory {
 
 func (g *generation) view() generation {
 	// Clip the slice, so that the machine and the view do not see each other's appends.
-	return generation{first: g.first, next: g.next, chunks: slices.Clip(g.chunks), names: g.names, traces: g.traces.IsoCopy()}
+	return generation{first: g.first, next: g.next, chunks: slices.Clip(g.chunks), names: g.names, bytes: g.bytes, traces: g.traces.IsoCopy()}
 }
 
 func (m *memory) len() int { return m.old.len() + m.young.len() }
@@ -325,6 +326,7 @@ func (g *generation) append(p *tombstone) {
 	}
 	g.chunks[at][p.n%tombstonesPerChunk] = *p
 	g.next++
+	g.bytes += p.bytes()
 }
 
 // chunkOf returns the index of the chunk for tombstone n. The generation's first must be set.
@@ -334,7 +336,7 @@ func (g *generation) chunkOf(n uint64) int {
 
 // clear empties a generation. Views may still share its chunks.
 func (g *generation) clear() {
-	g.first, g.next, g.chunks, g.names = 0, 0, nil, 0
+	g.first, g.next, g.chunks, g.names, g.bytes = 0, 0, nil, 0, 0
 	g.traces = &btree.Map[string, fence.Token]{}
 	for _, x := range g.indexes {
 		clear(x.slots)
@@ -347,6 +349,9 @@ func (m *memory) forget(through uint64) {
 	for _, g := range []*generation{&m.old, &m.young} {
 		n := g.first + uint64(sort.Search(g.len(), func(i int) bool { return g.at(g.first+uint64(i)).revision > through }))
 		if n < g.next {
+			for i := g.first; i < n; i++ {
+				g.bytes -= g.at(i).bytes()
+			}
 			g.chunks, g.first = g.chunks[g.chunkOf(n):], n
 			continue // the next generation may start with older tombstones; see carryOver
 		}

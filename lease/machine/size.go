@@ -1,0 +1,218 @@
+package machine
+
+import "slices"
+
+// The machine estimates its own memory, so that the leader can refuse new work before any member
+// runs out. Unlike the size of the heap, the estimate depends only on the state: it is equal on all
+// members, and falls as soon as something is released. It is not stored, and no result depends on it.
+
+// These are the bytes of each record with its table entries, without strings. Leases and delays
+// include the leader's timers. TestBytesCoverHeap compares them with the machine's heap.
+const (
+	leaseBytes       = 240
+	sessionBytes     = 96  // in addition, for an explicit lease
+	leaseTermsBytes  = 256 // for each distinct owner, TTL and principal
+	acquisitionBytes = 128 // under an explicit lease
+	termsBytes       = 176
+	optionsBytes     = 64
+	lockBytes        = 72
+	traitsBytes      = 80
+	entryBytes       = 64 // in any other table
+	delayBytes       = 512
+	grantBytes       = 256 // in addition, for a minimum hold time
+	noteBytes        = 256
+	lostBytes        = 128
+)
+
+// textBytes allows for the allocator's rounding.
+func textBytes(texts ...string) (n int) {
+	for _, s := range texts {
+		if s != "" {
+			n += len(s) + len(s)/8 + 8
+		}
+	}
+	return n
+}
+
+func metadataBytes(list []Meta) (n int) {
+	for _, m := range list {
+		n += 36 + textBytes(m.Key, m.Value)
+	}
+	return n
+}
+
+// totalBytes adds the records of a fixed size to those in m.bytes.
+func (m *state) totalBytes() int {
+	entries := m.holders.Len() + m.queues.Len() + m.actors.Len() + m.ended.Len()
+	return m.bytes + m.memory.young.bytes + m.memory.old.bytes +
+		m.locks.Len()*lockBytes + m.acqs.Len()*acquisitionBytes + m.notes.Len()*noteBytes + entries*entryBytes
+}
+
+// addLeaseBytes counts a new (1) or ended (-1) lease. Leases share their terms, which count once.
+func (m *Machine) addLeaseBytes(l *lease, n int) {
+	m.bytes += n * (leaseBytes + l.session.bytes())
+	before := m.termUses[l.terms]
+	if before+n == 0 {
+		delete(m.termUses, l.terms)
+	} else {
+		m.termUses[l.terms] = before + n
+	}
+	if before == 0 || before+n == 0 {
+		m.bytes += n * (leaseTermsBytes + textBytes(l.owner(), l.principal()))
+	}
+}
+
+// bytes returns 0 if s is nil.
+func (s *session) bytes() int {
+	if s == nil {
+		return 0
+	}
+	n := sessionBytes + metadataBytes(s.metadata)
+	for i := range s.lost {
+		n += s.lost[i].bytes()
+	}
+	return n
+}
+
+func (l *Lost) bytes() int {
+	return lostBytes + textBytes(l.Ended.By, l.Ended.ByPrincipal, l.Ended.Reason)
+}
+
+// bytes is the same before and after the grant.
+func (a *acquisition) bytes() int {
+	c := Acquire{
+		Names: a.names(), Mode: a.mode, Limit: a.limit, Permits: a.permits, LockDelay: a.delay, Actor: a.actor, Metadata: a.metadata,
+		Declared: a.declared, AtMost: a.options.HoldLimit(), AtLeast: a.options.minHold(),
+	}
+	return c.recordBytes()
+}
+
+// recordBytes returns the size of the acquisition that c creates. It includes the lock-delays,
+// because nothing can refuse those when the hold is lost.
+func (c *Acquire) recordBytes() int {
+	n, perLock := textBytes(c.Actor, c.Actor)+metadataBytes(c.Metadata), 0
+	hasOptions := c.AtMost > 0 || c.AtLeast > 0 || c.Limit > 0
+	if hasOptions {
+		n += optionsBytes
+	}
+	if len(c.Names) > 1 {
+		perLock += 24
+	}
+	if c.Mode == Shared || c.Declared {
+		perLock += traitsBytes
+	}
+	if c.Limit > 0 {
+		perLock += 32 + 2*int(min(c.Permits, MaxSlots))
+	}
+	if c.LockDelay > 0 {
+		perLock += delayBytes
+	}
+	if n > 0 || perLock > 0 {
+		n += termsBytes
+	}
+	return n + len(c.Names)*perLock + 2*textBytes(c.Names...) // the lock table may have its own copy of a name
+}
+
+func (d *Delay) bytes(name string) int {
+	n := delayBytes + 2*textBytes(name)
+	if g := d.Grant; g != nil {
+		n += grantBytes + textBytes(g.Owner, g.Principal)
+	}
+	return n
+}
+
+// bytes omits the note's fixed size.
+func (n *note) bytes() int {
+	size := metadataBytes(n.metadata)
+	if r := n.recall; r != nil {
+		size += noteBytes + textBytes(r.By, r.ByPrincipal, r.Reason)
+	}
+	return size
+}
+
+func declaredBytes(name string) int { return traitsBytes + textBytes(name) }
+
+// bytes omits the tombstone's fixed size and its first 64 bytes of names. Those have a low
+// bound, so ordinary traffic does not count as usage.
+func (p *tombstone) bytes() int {
+	perName := 16
+	if p.lost() {
+		perName += entryBytes // its trace
+	}
+	return max(textBytes(p.names...)+(len(p.names)-1)*perName-64, 0)
+}
+
+// namesToKeep returns the locks for a tombstone. A single name is part of the acquisition's
+// record, so it is copied if the tombstone would otherwise retain metadata or an actor.
+func (a *acquisition) namesToKeep() []string {
+	if a.allNames == nil && a.terms != plainTerms[a.mode] {
+		return slices.Clone(a.names())
+	}
+	return a.names()
+}
+
+// restoreBytes computes the estimate for a machine that was read from a snapshot.
+func (m *Machine) restoreBytes() {
+	for _, l := range m.eachLease {
+		m.addLeaseBytes(l, 1)
+	}
+	for a := range m.eachAcquisition {
+		m.bytes += a.bytes()
+	}
+	for name, k := range m.eachLock {
+		if k.declared {
+			m.bytes += declaredBytes(name)
+		}
+	}
+	for d := range m.delays.Scan {
+		m.bytes += d.bytes(d.name)
+	}
+	for _, n := range m.notes.Scan {
+		m.bytes += n.bytes()
+	}
+}
+
+// NewBytes returns roughly how much a command adds to Counts.Bytes if nothing that it names exists
+// yet. It returns 0 for commands that end something, because those must never be refused.
+func NewBytes(cmd Command) int {
+	switch c := cmd.(type) {
+	case *GrantLease:
+		return leaseBytes + sessionBytes + leaseTermsBytes + textBytes(c.Owner, c.Principal) + metadataBytes(c.Metadata)
+	case *Acquire:
+		n := c.recordBytes() + len(c.Names)*(lockBytes+entryBytes) + leaseBytes + leaseTermsBytes + textBytes(c.Owner, c.Principal)
+		if c.AtLeast > 0 {
+			n += len(c.Names)*(delayBytes+grantBytes+textBytes(c.Owner, c.Principal)) + 2*textBytes(c.Names...)
+		}
+		return n
+	case *SetMetadata:
+		return noteBytes + metadataBytes(c.Metadata)
+	case *Declare:
+		return lockBytes + declaredBytes(c.Name)
+	}
+	return 0
+}
+
+// Grows reports whether a command asks for more than exists. A retry does not, and neither does
+// metadata that is no larger than its previous change. The first change always does, because the
+// hold keeps the metadata of its grant.
+func (m *Machine) Grows(cmd Command) bool {
+	switch c := cmd.(type) {
+	case *GrantLease:
+		_, isKnown := m.leaseForRequest(c.Principal, c.Request)
+		return !isKnown
+	case *Acquire:
+		_, isKnown := m.Find(c.Principal, c.Lease, c.Request)
+		return !isKnown
+	case *SetMetadata:
+		a := m.findHold(&Release{Lease: c.Lease, Name: c.Name, Token: c.Token})
+		if a == nil {
+			return false
+		}
+		n := m.note(a.token)
+		return n.revision == 0 || metadataBytes(c.Metadata) > metadataBytes(n.metadata)
+	case *Declare:
+		k := m.lock(c.Name)
+		return k == nil || !k.declared
+	}
+	return false
+}
