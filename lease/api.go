@@ -301,6 +301,8 @@ type Bounds struct {
 	MaxLocks        int // existing locks
 	MaxWaiters      int // waiting acquisitions
 	MaxPending      int // commands that wait for the log; see Manager.checkBacklog
+
+	MaxStateBytes int64 // see Manager.StateBytes; by default there is no limit
 }
 
 // DefaultBounds returns the limits of a server started without flags.

@@ -115,5 +115,6 @@ func (b Bounds) WithDefaults() Bounds {
 		MaxLocks:        cmp.Or(b.MaxLocks, d.MaxLocks),
 		MaxWaiters:      cmp.Or(b.MaxWaiters, d.MaxWaiters),
 		MaxPending:      cmp.Or(b.MaxPending, d.MaxPending),
+		MaxStateBytes:   b.MaxStateBytes,
 	}
 }

@@ -34,16 +34,41 @@ func (c *call) backlogLimit(limit int) int {
 	return 2 * limit
 }
 
-// usage is how many entries a command may add to the machine's tables.
-type usage struct{ leases, locks, waiters int32 }
+// usage is how many entries a command may add to the machine's tables, and how much memory.
+type usage struct {
+	leases, locks, waiters int32
+	bytes                  int64
+}
 
-func (u *usage) add(o usage) { u.leases += o.leases; u.locks += o.locks; u.waiters += o.waiters }
-func (u *usage) sub(o usage) { u.leases -= o.leases; u.locks -= o.locks; u.waiters -= o.waiters }
+func (u *usage) add(o usage) {
+	*u = usage{u.leases + o.leases, u.locks + o.locks, u.waiters + o.waiters, u.bytes + o.bytes}
+}
+
+func (u *usage) sub(o usage) { u.add(usage{-o.leases, -o.locks, -o.waiters, -o.bytes}) }
+
+// The memory of a waiting call. Outside a port, it has goroutines and a gRPC stream of its own.
+const (
+	portCallBytes  = 1 << 10
+	unaryCallBytes = 16 << 10
+)
+
+// parkedBytes estimates the memory of an Acquire while it waits, including its copy of the request.
+func (c *call) parkedBytes() int64 {
+	request := int64(machine.NewBytes(c.cmd))
+	if c.port != nil {
+		return portCallBytes + request
+	}
+	return unaryCallBytes + 2*request
+}
+
+// StateBytes estimates the memory of the leases, locks and waits. On the leader, it includes
+// the calls that wait. Bounds.MaxStateBytes limits it.
+func (m *Manager) StateBytes() int64 { return int64(m.Status().Bytes) + m.parkedBytes.Load() }
 
 // reserve checks a command against the server's limits, and reserves the capacity that it may
 // need until its result is known.
 func (l *loop) reserve(c *call) error {
-	var need usage
+	need := usage{bytes: int64(machine.NewBytes(c.cmd))}
 	switch cmd := c.cmd.(type) {
 	case *machine.GrantLease:
 		need.leases = 1
@@ -56,7 +81,9 @@ func (l *loop) reserve(c *call) error {
 		}
 		if cmd.Wait {
 			need.waiters = 1
+			need.bytes += c.parkedBytes()
 		}
+	case *machine.SetMetadata:
 	default:
 		return nil
 	}
@@ -82,23 +109,34 @@ func (l *loop) checkCapacity(need usage) error {
 		return &ExhaustedError{What: "locks", Max: l.m.bounds.MaxLocks}
 	case need.waiters > 0 && l.counts.Waiters+int(l.reserved.waiters+need.waiters) > l.m.bounds.MaxWaiters:
 		return &ExhaustedError{What: "waiters", Max: l.m.bounds.MaxWaiters}
+	case need.bytes > 0 && !l.hasMemoryFor(need.bytes):
+		return &ExhaustedError{
+			What: "MiB of state in memory", Max: int(l.m.bounds.MaxStateBytes >> 20),
+			advice: "release leaked leases, locks and waits, or give the servers more memory (see --max-state-mib)",
+		}
 	}
 	return nil
 }
 
-// withoutExisting subtracts existing locks from need. A retry needs nothing.
+func (l *loop) hasMemoryFor(bytes int64) bool {
+	limit := l.m.bounds.MaxStateBytes
+	return limit == 0 || int64(l.counts.Bytes)+l.waiting.bytes+l.reserved.bytes+bytes <= limit
+}
+
+// withoutExisting subtracts existing locks from need. A retry needs nothing, and neither does
+// metadata that does not grow.
 func (l *loop) withoutExisting(c *call, need usage) usage {
 	l.m.store.Read(func(s *machine.Machine) {
+		if !s.Grows(c.cmd) {
+			need = usage{}
+			return
+		}
 		switch cmd := c.cmd.(type) {
 		case *machine.Declare:
 			if _, exists := s.Lock(cmd.Name); exists {
 				need.locks--
 			}
 		case *machine.Acquire:
-			if _, known := s.Find(c.key.principal, c.key.lease, c.key.request); known {
-				need = usage{}
-				return
-			}
 			for _, name := range cmd.Names {
 				if _, exists := s.Lock(name); exists {
 					need.locks--

@@ -66,10 +66,16 @@ func (e *LevelError) Error() string {
 type ExhaustedError struct {
 	What string // for example "leases", "locks" or "waiters"
 	Max  int
+
+	advice string // may be empty
 }
 
 func (e *ExhaustedError) Error() string {
-	return fmt.Sprintf("the server has reached its limit of %d %s", e.Max, e.What)
+	text := fmt.Sprintf("the server has reached its limit of %d %s", e.Max, e.What)
+	if e.advice != "" {
+		text += "; " + e.advice
+	}
+	return text
 }
 
 // HeldError reports that a lock is not free and the request did not ask to wait. It wraps the

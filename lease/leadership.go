@@ -105,6 +105,7 @@ func (l *loop) failAll(err error) {
 		c.fail(l, err)
 	}
 	clear(l.waiting.parked)
+	l.waiting.bytes = 0
 	l.waiting.order.Init()
 	for _, c := range append(l.rounds.inRound, l.rounds.queued...) {
 		c.complete(l, err)

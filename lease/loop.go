@@ -173,9 +173,10 @@ func (l *loop) publishLeadership() {
 	l.m.leadership.Store(&Leadership{Leader: l.leading, Term: l.term, Hint: l.hint})
 }
 
-// publishLoad updates Pending and LongestWait.
+// publishLoad updates Pending, LongestWait and StateBytes.
 func (l *loop) publishLoad() {
 	l.m.queued.Store(int64(len(l.batches.pending)))
+	l.m.parkedBytes.Store(l.waiting.bytes)
 	l.m.longest.Store(int64(l.waiting.oldest(l.m.store.expected.Load())))
 }
 

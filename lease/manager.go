@@ -66,16 +66,17 @@ type Manager struct {
 	overlap  int // Config.Overlap
 	uptime   uptime
 
-	inbox      inbox
-	ports      atomic.Uint32 // number of the newest port
-	ready      chan struct{} // closed by the loop
-	ended      chan struct{} // closed when the loop exits
-	queued     atomic.Int64  // commands pending for the next batch, as of the last turn
-	longest    atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
-	replies    sync.Pool     // reply channels for Do
-	deadlines  deadlines     // published by the loop
-	refusals   refusals
-	rejections rejections
+	inbox       inbox
+	ports       atomic.Uint32 // number of the newest port
+	ready       chan struct{} // closed by the loop
+	ended       chan struct{} // closed when the loop exits
+	queued      atomic.Int64  // commands pending for the next batch, as of the last turn
+	longest     atomic.Int64  // arrival of the oldest parked call as of the last turn, or never
+	parkedBytes atomic.Int64  // memory of the parked calls, as of the last turn
+	replies     sync.Pool     // reply channels for Do
+	deadlines   deadlines     // published by the loop
+	refusals    refusals
+	rejections  rejections
 
 	leadership atomic.Pointer[Leadership] // published by the loop
 }

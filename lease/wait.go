@@ -17,6 +17,7 @@ type waitingCalls struct {
 	byTimer  map[uint64]*call // calls with a timeout, by timer ID
 	timedOut []*call          // timed-out calls, whose waits propose ends
 	number   uint64           // the last timer ID
+	bytes    int64            // the memory of the parked calls
 
 	// newest holds the serial of the latest call of each live request that has an ID and does
 	// not count attempts. Canceling an earlier call undoes nothing.
@@ -107,6 +108,7 @@ func (l *loop) park(c *call) {
 		old.fail(l, ErrSuperseded)
 	}
 	w.parked[c.acquisitionID()] = c
+	w.bytes += c.parkedBytes()
 	if c.port != nil {
 		c.port.park(c)
 	}
@@ -130,6 +132,7 @@ func (l *loop) park(c *call) {
 func (l *loop) unpark(c *call) {
 	if l.waiting.parked[c.acquisitionID()] == c {
 		delete(l.waiting.parked, c.acquisitionID())
+		l.waiting.bytes -= c.parkedBytes()
 		l.waiting.order.Remove(c.extra.entry)
 	}
 	if t := c.extras().wait; t != nil {

@@ -50,6 +50,9 @@ func (s *Server) usage() []metrics.Limit {
 		{Of: "waiters", Used: st.Waiters, Most: b.MaxWaiters}, {Of: "commands", Used: s.manager.Pending(), Most: b.MaxPending},
 		{Of: "connections", Used: load.Connections, Most: s.maxConnections()}, {Of: "calls", Used: load.Calls, Most: s.cfg.MaxCalls},
 	}
+	if b.MaxStateBytes > 0 {
+		list = append(list, metrics.Limit{Of: "MiB of state", Used: int((s.manager.StateBytes() + 1<<19) >> 20), Most: int(b.MaxStateBytes >> 20)})
+	}
 	if s.http.visits != nil {
 		list = append(list, metrics.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.budget.http})
 	}

@@ -1,6 +1,8 @@
 package server_test
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,22 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
+
+func TestHealthReportsState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rig.Start(t, func(c *server.Config) { c.Bounds.MaxStateBytes = 2 << 20 })
+		for _, want := range []uint64{0, 1} {
+			h, err := r.Cluster().Health(rig.Soon(t), &pb.HealthRequest{})
+			i := slices.IndexFunc(h.GetUsage(), func(u *pb.Usage) bool { return u.GetOf() == "MiB of state" })
+			if err != nil || i < 0 || h.Usage[i].GetUsed() != want || h.Usage[i].GetMost() != 2 {
+				t.Fatalf("usage = %v, %v, want %d of 2 MiB of state", h.GetUsage(), err, want)
+			}
+			for n := range 400 {
+				r.Acquire(fmt.Sprintf("%d/%0500d", want, n), time.Minute)
+			}
+		}
+	})
+}
 
 // TestHealth checks that a server reports its disk, clock, limits and digest.
 func TestHealth(t *testing.T) {

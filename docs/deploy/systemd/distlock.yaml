@@ -131,6 +131,9 @@ data-dir: /var/lib/distlock
 # maximum number of waiters
 #max-waiters: 1000000
 
+# maximum MiB of leases, locks and waits; 0 derives it from the memory limit
+#max-state-mib: 0
+
 # serve HTTP on ADDR; none disables it
 #http-address: localhost:50080
 

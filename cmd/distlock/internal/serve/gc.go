@@ -12,7 +12,7 @@ import (
 const minGarbage = 64 << 20
 
 // setGCPercent sets the GC percentage for the current live heap, now and after every
-// collection. No fixed percentage suits both small and large heaps. GOMEMLIMIT still applies.
+// collection. No fixed percentage suits both small and large heaps. The memory limit still applies.
 func setGCPercent() {
 	runtime.AddCleanup(new([32]byte), func(struct{}) { setGCPercent() }, struct{}{}) // tiny objects may never be cleaned up
 	debug.SetGCPercent(gcPercent(liveHeap()))

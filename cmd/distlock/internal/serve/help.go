@@ -12,6 +12,8 @@ var flagGroups = []cmdline.FlagGroup{
 	{Title: "Client TLS", Names: []string{"tls-cert", "tls-key", "tls-mode", "tls-client-ca", "tls-client-auth", "tls-trust-domain"}},
 	{Title: "Peer TLS", Names: []string{"peer-cert", "peer-key", "peer-ca", "insecure-peers"}},
 	{Title: "Access Control", Names: []string{"policy", "tokens", "issuers", "audit-log"}},
-	{Title: "Limit", Names: []string{"max-connections", "max-calls", "max-workers", "run-async", "min-ttl", "max-ttl", "max-leases", "max-locks", "max-waiters"}},
+	{Title: "Limit", Names: []string{
+		"max-connections", "max-calls", "max-workers", "run-async", "min-ttl", "max-ttl", "max-leases", "max-locks", "max-waiters", "max-state-mib",
+	}},
 	{Title: "Monitoring", Names: []string{"expectations", "metrics-address", "metrics-groups", "pprof", "log-format", "log-level"}},
 }

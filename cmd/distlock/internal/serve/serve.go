@@ -34,6 +34,7 @@ type serveFlags struct {
 	showVersion bool
 	snapshotMiB int64
 	historyMiB  int64
+	maxStateMiB int64
 	logFormat   string
 	logLevel    string
 	maxWorkers  int
@@ -118,6 +119,7 @@ func (f *serveFlags) add(flags *pflag.FlagSet) {
 	flags.IntVar(&f.Bounds.MaxLeases, "max-leases", d.Bounds.MaxLeases, "maximum number of leases")
 	flags.IntVar(&f.Bounds.MaxLocks, "max-locks", d.Bounds.MaxLocks, "maximum number of locks")
 	flags.IntVar(&f.Bounds.MaxWaiters, "max-waiters", d.Bounds.MaxWaiters, "maximum number of waiters")
+	flags.Int64Var(&f.maxStateMiB, "max-state-mib", 0, "maximum MiB of leases, locks and waits; 0 derives it from the memory limit")
 	flags.StringVar(&f.httpAddress, "http-address", "localhost:50080", "serve HTTP on `ADDR`; none disables it")
 	flags.StringSliceVar(&f.HTTPHost, "http-host", nil, "additional host `NAME` that HTTP clients may use")
 	flags.StringVar(&f.MetricsAddress, "metrics-address", "", "serve only metrics and health on `ADDR`")
@@ -147,6 +149,7 @@ func (f *serveFlags) run(cmd *cobra.Command) error {
 	cmdline.CatchSIGPIPE()
 	defer f.Logger.Sync()
 	cmdline.RestrictUmask()
+	f.limitMemory() // before the server reads its snapshot
 	s, err := server.New(f.Config)
 	if err != nil {
 		if all, ok := err.(interface{ Unwrap() []error }); ok {
@@ -213,6 +216,9 @@ func (f *serveFlags) checkNumbers(flags *pflag.FlagSet) (errs cmdline.ErrorList)
 	}
 	if f.historyMiB < 0 || f.historyMiB > 1<<20 {
 		errs = append(errs, cmdline.Usage("--history-mib must be from 0 to %d, got %d", 1<<20, f.historyMiB))
+	}
+	if f.maxStateMiB < 0 || f.maxStateMiB > 1<<30 {
+		errs = append(errs, cmdline.Usage("--max-state-mib must be from 0 to %d, got %d", 1<<30, f.maxStateMiB))
 	}
 	flags.Visit(func(flag *pflag.Flag) {
 		switch value := flag.Value.String(); {

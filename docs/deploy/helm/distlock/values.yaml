@@ -71,6 +71,8 @@ storage:
   className: ""
 
 # A CPU limit can pause the leader for long enough to cause an election.
+# Set limits.memory, such as 512Mi: a member refuses new locks before it reaches that limit.
+# Without one, it assumes that it may use all of the node's memory.
 resources:
   requests:
     cpu: 100m
@@ -116,7 +118,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# Additions to the members' pods, such as GOMEMLIMIT or a volume for the audit log.
+# Additions to the members' pods, such as an environment variable or a volume for the audit log.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
