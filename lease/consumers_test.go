@@ -46,7 +46,7 @@ func TestConsumersOfEachResource(t *testing.T) {
 	list := scanConsumers(s.View(), "anonymous")
 	for of, want := range map[string]string{
 		"leases": "idle=4 host:1=2 closer=1", "locks": "closer=4 host:1=2 heavy=1", "closed locks": "closer=3", "waiters": "host:1=2",
-		"memory": "fat=4193 heavy=3354 closer=1284",
+		"memory": "fat=4889 heavy=3934 closer=3228",
 	} {
 		if got := describeLargest(list, of); got != want {
 			t.Errorf("%s: %s, want %s", of, got, want)

@@ -6,27 +6,21 @@ type Footprint struct {
 	Locks   int // held, awaited or closed; a lock counts once for each request that names it
 	Closed  int // the locks that only a minimum hold time keeps, which outlasts the lease
 	Waiters int
-	Bytes   int // an estimate of the memory
+	Bytes   int // most of its share of Counts.Bytes
 }
-
-// The approximate sizes of a record and of a metadata entry, without their text.
-const footprintRecordBytes, footprintMetaBytes = 160, 32
 
 // EachFootprint calls fn for every lease, and for every lock that stays closed after its hold.
 func (m *state) EachFootprint(fn func(principal, owner string, f Footprint)) {
 	m.eachLease(func(_ LeaseID, l *lease) bool {
-		f := Footprint{Leases: 1, Bytes: footprintRecordBytes}
-		if !l.implicit() {
-			f.Bytes += metadataFootprint(l.session.metadata)
-		}
+		f := Footprint{Leases: 1, Bytes: leaseBytes + l.session.bytes()}
 		m.eachOfLease(l, func(a *acquisition) bool {
 			if a.token == 0 {
 				f.Waiters++
 			}
 			f.Locks += len(a.names())
-			f.Bytes += metadataFootprint(a.metadata) + metadataFootprint(m.note(a.token).metadata)
-			for _, name := range a.names() {
-				f.Bytes += footprintRecordBytes + len(name)
+			f.Bytes += a.bytes() + metadataBytes(m.note(a.token).metadata) + len(a.names())*lockBytes
+			if !l.implicit() {
+				f.Bytes += acquisitionBytes
 			}
 			return true
 		})
@@ -35,14 +29,7 @@ func (m *state) EachFootprint(fn func(principal, owner string, f Footprint)) {
 	})
 	for name, d := range m.EachDelay {
 		if g := d.Grant; g != nil && m.holder(name, g.Token) == nil {
-			fn(g.Principal, g.Owner, Footprint{Locks: 1, Closed: 1, Bytes: 2*footprintRecordBytes + len(name)})
+			fn(g.Principal, g.Owner, Footprint{Locks: 1, Closed: 1, Bytes: lockBytes + d.bytes(name)})
 		}
 	}
-}
-
-func metadataFootprint(list []Meta) (bytes int) {
-	for _, m := range list {
-		bytes += footprintMetaBytes + len(m.Key) + len(m.Value)
-	}
-	return bytes
 }
