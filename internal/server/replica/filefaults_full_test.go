@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
 // depose isolates the victim, which appends entries that are never committed, and returns the next leader.
@@ -81,9 +83,14 @@ var clusterScenarios = []runningScenario{
 	}},
 }
 
-// TestFileFaultsOfMember fails each file operation of a truncation, an installation and an election.
+// TestFileFaultsOfMember fails each file operation of a truncation, an installation and an election. That takes
+// minutes, so only an exploration plays more than the first scenario.
 func TestFileFaultsOfMember(t *testing.T) {
 	withFaultyDisk(t, func(disk *faultyDisk) {
+		if !explore.Long() {
+			clusterScenarios[0].sweep(t, disk, true)
+			return
+		}
 		rotation.sweep(t, disk, false)
 		compaction.sweep(t, disk, true)
 		for _, scenario := range clusterScenarios {

@@ -54,6 +54,7 @@ var layers = append([]layer{
 	test("policies", 2, 10*time.Second, "internal/server/auth", "TestPolicyMatchesModel"),
 	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
 	test("files", 4, time.Minute, "internal/server/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
+	test("file faults", 1, time.Minute, "internal/server/replica", "TestFileFaultsOfMember"),
 	test("power cuts", 4, time.Minute, "internal/server/replica/logstore", "TestPowerCut"),
 	test("disks", 6, time.Minute, "internal/server/replica", "TestRandomDisks"),
 	test("stack", 43, time.Minute, "internal/test/suite/stack", "TestOverlappingFaults"),
