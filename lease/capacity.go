@@ -120,7 +120,8 @@ func (l *loop) checkCapacity(need usage) error {
 
 func (l *loop) hasMemoryFor(bytes int64) bool {
 	limit := l.m.bounds.MaxStateBytes
-	return limit == 0 || int64(l.counts.Bytes)+l.waiting.bytes+l.reserved.bytes+bytes <= limit
+	used := int64(l.counts.Bytes) + l.waiting.bytes + l.reserved.bytes
+	return used+bytes <= limit || limit == 0
 }
 
 // withoutExisting subtracts existing locks from need. A retry needs nothing, and neither does

@@ -280,9 +280,6 @@ func (s *Server) logStartup() {
 	}
 	fields := []zap.Field{zap.Stringer("address", s.Addr()), zap.String("dataDir", dir),
 		zap.String("durability", durability), zap.String("version", s.cfg.Version)}
-	if limit := s.cfg.Bounds.MaxStateBytes; limit > 0 {
-		fields = append(fields, zap.Int64("maxStateMiB", limit>>20))
-	}
 	if s.isMember() {
 		fields = append(fields, zap.String("node", s.replica.NodeID()), zap.String("peerAddress", s.cfg.PeerAddress))
 	}

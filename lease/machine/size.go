@@ -1,6 +1,10 @@
 package machine
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/distlock/distlock/fence"
+)
 
 // The machine estimates its own memory, so that the leader can refuse new work before any member
 // runs out. Unlike the size of the heap, the estimate depends only on the state: it is equal on all
@@ -164,12 +168,13 @@ func (m *Machine) restoreBytes() {
 			m.bytes += declaredBytes(name)
 		}
 	}
-	for d := range m.delays.Scan {
-		m.bytes += d.bytes(d.name)
+	for name, d := range m.EachDelay {
+		m.bytes += d.bytes(name)
 	}
-	for _, n := range m.notes.Scan {
+	m.notes.Scan(func(_ fence.Token, n note) bool {
 		m.bytes += n.bytes()
-	}
+		return true
+	})
 }
 
 // NewBytes returns roughly how much a command adds to Counts.Bytes if nothing that it names exists
