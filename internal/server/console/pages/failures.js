@@ -29,7 +29,7 @@ export async function failedLocks() {
 }
 
 /** @type {(a: Hold, b: Hold) => number} */
-const newestFirst = (a, b) => Date.parse(b.endedAt) - Date.parse(a.endedAt);
+const newestFirst = (a, b) => Date.parse(b.endedAt) - Date.parse(a.endedAt) || b.token - a.token;
 
 /**
  * Folds the locks that have no verdict, newest first. A prefix's verdict replaces only that prefix's folded row:

@@ -198,6 +198,18 @@ func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
 	p.waitForAll(heading, calm)
 }
 
+// TestFailuresInOneMillisecond checks the order of holds whose ends a JavaScript date cannot tell apart.
+func TestFailuresInOneMillisecond(t *testing.T) {
+	const script = `import('./console/failures.js').then(({otherFailures}) => {
+		const endedAt = '2026-01-01T00:00:00.001Z', hold = (name, token) => ({name, token, grantedAt: endedAt, endedAt, cause: 'released', outcome: {}});
+		const failed = {value: {entries: [hold('a', '9'), hold('b', '10')], since: endedAt, gaps: []}};
+		return [...otherFailures(failed, {value: []}, () => {})().querySelectorAll('.name')].map(e => e.textContent).join();
+	})`
+	if got := get(openPage(t, serve(t).ready(), "#/cluster"), chromedp.Evaluate[string](script, chromedp.EvalAwaitPromise)); got != "b,a" {
+		t.Errorf("rows = %s, want b,a", got)
+	}
+}
+
 // TestSlowPollIsRepeated checks that one slow response, as during a failover, does not delay the next check by minutes.
 func TestSlowPollIsRepeated(t *testing.T) {
 	const script = `import('./console/poll.js').then(async ({Poll}) => {
