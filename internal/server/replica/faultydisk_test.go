@@ -71,7 +71,8 @@ func withFaultyDisk(t *testing.T, test func(*faultyDisk)) {
 	const env = "DISTLOCK_REPLICA_FAULTY_DISK"
 	if os.Getenv(env) == "" {
 		_, subtests, _ := strings.Cut(flag.Lookup("test.run").Value.String(), "/")
-		cmd := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$/"+subtests, "-test.timeout="+flag.Lookup("test.timeout").Value.String())
+		cmd := exec.Command(os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$/"+subtests, "-test.timeout="+flag.Lookup("test.timeout").Value.String(),
+			"-explore="+flag.Lookup("explore").Value.String())
 		cmd.Env = append(os.Environ(), env+"=1", "TMPDIR="+t.TempDir(), "GOMAXPROCS=8") // suspended calls must not keep serve from running
 		out, err := cmd.CombinedOutput()
 		t.Logf("%s", regexp.MustCompile(`(?m)^\s*(=== RUN|--- PASS).*\n`).ReplaceAll(out, nil))
