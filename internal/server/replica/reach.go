@@ -95,12 +95,14 @@ func (r *Replica) Reachable() map[string]bool {
 }
 
 // Unreachable returns, by name, the members whose last test failed, and about how long their tests have failed.
+// It omits those that respond to this leader's heartbeats, because the last test may predate their return.
 func (r *Replica) Unreachable() map[string]time.Duration {
 	r.reach.mu.Lock()
 	defer r.reach.mu.Unlock()
 	unreachable := make(map[string]time.Duration)
 	for _, s := range r.servers() {
-		if f := r.reach.failures[s.ID]; f.count > 0 {
+		answers, _ := r.transport.followerState(s.ID, 0)
+		if f := r.reach.failures[s.ID]; f.count > 0 && !answers {
 			unreachable[peer.Name(s.ID)] = time.Since(f.since)
 		}
 	}
