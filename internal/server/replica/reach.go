@@ -101,8 +101,11 @@ func (r *Replica) Unreachable() map[string]time.Duration {
 	defer r.reach.mu.Unlock()
 	unreachable := make(map[string]time.Duration)
 	for _, s := range r.servers() {
-		answers, _ := r.transport.followerState(s.ID, 0)
-		if f := r.reach.failures[s.ID]; f.count > 0 && !answers {
+		f := r.reach.failures[s.ID]
+		if f.count == 0 { // always true for a single server, which has no transport
+			continue
+		}
+		if answers, _ := r.transport.followerState(s.ID, 0); !answers {
 			unreachable[peer.Name(s.ID)] = time.Since(f.since)
 		}
 	}
