@@ -14,7 +14,7 @@ const (
 	// maxSummaries limits the kinds of events that a window keeps apart. The rest count under otherPrincipals.
 	maxSummaries    = 1000
 	otherPrincipals = "(others)"
-	// reasonKeyBytes is the part of a reason that tells events apart. That of an expired certificate goes on with the current time.
+	// reasonKeyBytes limits how much of a reason is compared, because an expired certificate's reason ends with the current time.
 	reasonKeyBytes = 64
 )
 
