@@ -5,7 +5,6 @@
 package stores
 
 import (
-	"context"
 	"database/sql"
 	"fmt"
 	"net/url"
@@ -34,19 +33,7 @@ func java(args ...string) *exec.Cmd {
 
 // serveJava starts a server, and returns its gRPC address and its URL.
 func serveJava(t *testing.T) (address, httpURL string) {
-	srv, err := server.New(server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", DataDir: t.TempDir(), HistoryAge: time.Hour, HistoryBytes: 16 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- srv.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
+	srv := runServer(t, server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", DataDir: t.TempDir(), HistoryAge: time.Hour, HistoryBytes: 16 << 20})
 	return srv.Addr().String(), "http://" + srv.HTTPAddr().String()
 }
 

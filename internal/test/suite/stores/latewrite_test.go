@@ -51,7 +51,13 @@ func runRole(role string) error {
 // serve starts a distlock server and returns its address.
 func serve(t testing.TB) string {
 	t.Helper()
-	srv, err := server.New(server.Config{Address: "127.0.0.1", InMemory: true})
+	return runServer(t, server.Config{Address: "127.0.0.1", InMemory: true}).Addr().String()
+}
+
+// runServer runs a distlock server until the test ends.
+func runServer(t testing.TB, config server.Config) *server.Server {
+	t.Helper()
+	srv, err := server.New(config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +70,7 @@ func serve(t testing.TB) string {
 			t.Error(err)
 		}
 	})
-	return srv.Addr().String()
+	return srv
 }
 
 // httpfence and grpcfence must accept the client's lock.

@@ -161,8 +161,8 @@ func TestPythonGuard(t *testing.T) {
 			t.Errorf("%v\n%s", err, out)
 		}
 	}
-	if got, err := readBalance(t, db); err != nil || len(programs) != 2 || got != "222" {
-		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from each of 2 programs", got, err)
+	if got, err := readBalance(t, db); err != nil || len(programs) != 3 || got != "272" {
+		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from each of 3 programs", got, err)
 	}
 }
 

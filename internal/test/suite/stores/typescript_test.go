@@ -5,11 +5,13 @@
 package stores
 
 import (
-	"context"
 	"database/sql"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -20,22 +22,18 @@ import (
 	"github.com/distlock/distlock/internal/server"
 )
 
+const typescriptBuild = "../../../../client/typescript/build/out"
+
+// serveHTTP starts a server, and returns its gRPC address and its URL.
+func serveHTTP(t *testing.T) (address, url string) {
+	srv := runServer(t, server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", InMemory: true})
+	return srv.Addr().String(), "http://" + srv.HTTPAddr().String()
+}
+
 // typescriptWriter starts a server. It returns its gRPC address, and a program that holds a lock there and writes to a store.
 func typescriptWriter(t *testing.T, name, store, target string) (address string, program *exec.Cmd) {
-	srv, err := server.New(server.Config{Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", InMemory: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- srv.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	})
-	return srv.Addr().String(), exec.Command("node", "../../../../client/typescript/build/out/test/writer.mjs", "http://"+srv.HTTPAddr().String(), name, store, target)
+	address, url := serveHTTP(t)
+	return address, exec.Command("node", typescriptBuild+"/test/writer.mjs", url, name, store, target)
 }
 
 // TestTypeScriptRedisGuard checks that Go and TypeScript can share an account in Redis.
@@ -83,12 +81,63 @@ func TestTypeScriptPostgresGuard(t *testing.T) {
 	}
 }
 
+// TestTypeScriptManual runs the guarded writes in docs/typescript.md.
+func TestTypeScriptManual(t *testing.T) {
+	dsn := dropBankTables(t, "pgx", postgresServer.get(t).DSN)
+	db := openDSN(t, "pgx", dsn)
+	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tables := guard.Schema() + "; CREATE TABLE accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL); INSERT INTO accounts VALUES (1, 100)"
+	if _, err := db.ExecContext(t.Context(), tables); err != nil {
+		t.Fatal(err)
+	}
+	v := newValues(openRedis(t, redisServer))
+	connectionString, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
+	example := strings.NewReplacer(
+		"distlock.distlock_fence", sqlfence.DefaultTable,
+		"new pg.Pool()", fmt.Sprintf("new pg.Pool({ connectionString: %q, allowExitOnIdle: true })", connectionString),
+		"new Redis()", fmt.Sprintf("(globalThis.connection = new Redis(%q))", redisServer.get(t).DSN),
+	).Replace(typescriptExample(t, "PostgresGuard"))
+
+	_, url := serveHTTP(t)
+	program := exec.CommandContext(t.Context(), "node", "--input-type=module")
+	program.Dir, program.Env = typescriptBuild, append(os.Environ(), "DISTLOCK_URL="+url)
+	program.Stdin = strings.NewReader(example + "\nglobalThis.connection.disconnect();")
+	if out, err := program.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if got, err := readBalance(t, db); err != nil || got != "200" {
+		t.Errorf("the balance in PostgreSQL is %s, %v; want 100, and 50 from each of 2 transactions", got, err)
+	}
+	if got, err := v.redis.Get(t.Context(), v.guard.Key("account/1", "balance")).Result(); err != nil || got != "50" {
+		t.Errorf("the balance in Redis is %s, %v; want 50", got, err)
+	}
+}
+
+// typescriptExample returns the compiled example of docs/typescript.md that contains marker.
+func typescriptExample(t *testing.T, marker string) string {
+	files, _ := filepath.Glob(typescriptBuild + "/build/examples/*.mjs")
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(string(text), marker) {
+			return string(text)
+		}
+	}
+	t.Fatalf("docs/typescript.md has no example with %s", marker)
+	return ""
+}
+
 // TestTypeScriptProtectedTable runs the guard with pg and postgres.js against distlock's functions.
 func TestTypeScriptProtectedTable(t *testing.T) {
 	eachRoute(t, func(t *testing.T, dsn string) {
 		address, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
 		forPg, forPostgresJS := newFenced(t, dsn).schema, newFenced(t, dsn).schema
-		program := exec.CommandContext(t.Context(), "node", "../../../../client/typescript/build/out/test/protected.mjs", address, forPg, forPostgresJS)
+		program := exec.CommandContext(t.Context(), "node", typescriptBuild+"/test/protected.mjs", address, forPg, forPostgresJS)
 		if out, err := program.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}
