@@ -86,8 +86,7 @@ func testLostLeaderAndVolume(t *testing.T, r *release) {
 	r.upgrade("--set", "forceRevision=2") // changes no pod
 	r.checkUpgradeRefused("forceRevision=3", "--reuse-values")
 
-	r.operate("cluster", "remove", "distlock-0")
-	r.loseVolumes("distlock-0")
+	r.shell(docBlock(t, "kubernetes.md", "sh replace"))
 	r.awaitVoters(3)
 	holder.checkHold()
 
@@ -104,21 +103,18 @@ func testLostLeaderAndVolume(t *testing.T, r *release) {
 func testScaling(t *testing.T, r *release) {
 	r.install("members: 1")
 	holder := r.startClient("holder", r)
-	r.upgrade("--set", "members=5")
+	r.withChart(docBlock(t, "kubernetes.md", "sh scale-up"))
 	r.awaitVoters(5)
 	holder.checkHold()
 
-	r.operate("cluster", "remove", "distlock-4")
-	r.operate("cluster", "remove", "distlock-3")
-	r.upgrade("--set", "members=3")
-	r.kubectl("delete", "pvc", "data-distlock-3", "data-distlock-4")
+	r.withChart(docBlock(t, "kubernetes.md", "sh scale-down"))
 	r.awaitVoters(3)
 	holder.checkHold()
 }
 
 func testTotalLossAndRestore(t *testing.T, r *release) {
 	r.install("members: 1")
-	r.shell("kubectl exec distlock-0 -- distlock cluster backup - > saved")
+	r.shell(docBlock(t, "kubernetes.md", "sh backup"))
 	r.acquire("before")
 	r.helm("uninstall", "distlock", "--wait")
 	r.install("members: 1")
