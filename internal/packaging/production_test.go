@@ -10,12 +10,15 @@ import (
 	"testing"
 )
 
-const guide = "docs/production.md"
+const (
+	guide     = "docs/production.md"
+	checklist = "docs/replace.md"
+)
 
 var members = []string{"lock1", "lock2", "lock3"}
 
 // TestProductionGuide follows docs/production.md as a user who is not root, and then adds a member
-// as docs/replace.md describes.
+// and reuses a host as docs/replace.md describes.
 func TestProductionGuide(t *testing.T) {
 	t.Parallel()
 	machines := append([]string{"workstation", "app1", "lock4"}, members...)
@@ -48,6 +51,8 @@ func TestProductionGuide(t *testing.T) {
 	n.expectJob()
 	n.scrapeAndBackUp()
 	stop["lock4"] = n.addMember()
+	stop["lock3"]()
+	stop["lock3"] = n.reuseHost()
 	for _, stopMember := range stop {
 		stopMember()
 	}
@@ -100,16 +105,36 @@ func (n *network) startMember(name, config string) (stop func()) {
 // addMember adds lock4 to the cluster. The returned function stops it.
 func (n *network) addMember() (stop func()) {
 	n.t.Helper()
-	const page = "docs/replace.md"
-	n.sh("workstation", documented(n.t, page, "cert peer lock4"))
+	n.sh("workstation", documented(n.t, checklist, "cert peer lock4"))
 	n.sh("workstation", strings.Replace(documented(n.t, guide, "scp "), strings.Join(members, " "), "lock4", 1))
-	config := memberConfig(n.t, "lock4")
-	join := regexp.MustCompile("`(join: [^`]+)`").FindSubmatch(must(os.ReadFile(page)))[1]
-	stop = n.startMember("lock4", regexp.MustCompile(`initial-cluster:(\n  - .*)+`).ReplaceAllString(config, string(join)))
-	n.sh("workstation", documented(n.t, page, "cluster add"))
-	n.await("distlock cluster members | grep 'lock4.*voter.*yes'")
-	contains(n.t, n.follow("workstation", "distlock doctor"), "4 members", " 0 problems")
+	stop = n.startMember("lock4", joiningConfig(n.t, "lock4"))
+	n.approve("lock4")
 	return stop
+}
+
+// reuseHost makes lock3, which must be stopped, join again without its data. The returned function stops it.
+func (n *network) reuseHost() (stop func()) {
+	n.t.Helper()
+	n.sh("lock3", documented(n.t, checklist, "distlock-old"))
+	n.await(strings.TrimSpace(documented(n.t, checklist, "cluster remove lock3"))) // lock3 may have been the leader
+	n.sh("lock3", "sudo tee /etc/distlock/distlock.yaml >/dev/null <<'END'\n"+joiningConfig(n.t, "lock3")+"END")
+	stop = n.on("lock3").startUnit()
+	n.approve("lock3")
+	return stop
+}
+
+// joiningConfig returns a member's configuration, with the checklist's join setting in place of initial-cluster.
+func joiningConfig(t *testing.T, name string) string {
+	join := regexp.MustCompile("`(join: [^`]+)`").FindSubmatch(must(os.ReadFile(checklist)))[1]
+	return regexp.MustCompile(`initial-cluster:(\n  - .*)+`).ReplaceAllString(memberConfig(t, name), string(join))
+}
+
+// approve adds a waiting server as the fourth member, and checks the cluster.
+func (n *network) approve(name string) {
+	n.t.Helper()
+	n.sh("workstation", strings.ReplaceAll(documented(n.t, checklist, "cluster add"), "lock4", name))
+	n.await("distlock cluster members | grep '" + name + ".*voter.*yes'")
+	contains(n.t, n.follow("workstation", "distlock doctor"), "4 members", " 0 problems")
 }
 
 // sh runs a script as the login of a machine, and returns its output.
