@@ -21,7 +21,7 @@ type release struct {
 	credentials  []string // flags for the commands that operate runs
 }
 
-// newRelease creates a namespace with the documented peer Secret, for up to five members.
+// newRelease creates a namespace with the documented peer Secret, for up to three members.
 func newRelease(t *testing.T) *release {
 	t.Helper()
 	chart, err := filepath.Abs(filepath.Join(repository, "docs/deploy/helm/distlock"))
@@ -30,7 +30,7 @@ func newRelease(t *testing.T) *release {
 	if r.image == "" {
 		r.image = regexp.MustCompile(`image: "(.*)"`).FindStringSubmatch(r.helm("template", chart))[1]
 	}
-	r.shell(strings.Replace(docBlock(t, "kubernetes.md", "sh peers"), "0 1 2", "0 1 2 3 4", 1))
+	r.shell(docBlock(t, "kubernetes.md", "sh peers"))
 	return r
 }
 
