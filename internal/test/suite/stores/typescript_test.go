@@ -54,20 +54,27 @@ func TestTypeScriptRedisGuard(t *testing.T) {
 	}
 }
 
-// TestTypeScriptPostgresGuard checks that Go and TypeScript can share an account in PostgreSQL.
-func TestTypeScriptPostgresGuard(t *testing.T) {
-	const account = `account/é \'`
-	ctx, dsn := t.Context(), dropBankTables(t, "pgx", postgresServer.get(t).DSN)
-	db := openDSN(t, "pgx", dsn)
+// typescriptBank creates account 1 with a balance of 100. The guard's table does not exist yet.
+func typescriptBank(t *testing.T) (db *sql.DB, dsn string, guard *sqlfence.Guard) {
+	dsn = dropBankTables(t, "pgx", postgresServer.get(t).DSN)
+	db = openDSN(t, "pgx", dsn)
 	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, statement := range []string{"CREATE TABLE accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)", "INSERT INTO accounts VALUES (1, 100)"} {
-		if _, err := db.ExecContext(ctx, statement); err != nil {
+		if _, err := db.ExecContext(t.Context(), statement); err != nil {
 			t.Fatal(err)
 		}
 	}
+	return db, dsn, guard
+}
+
+// TestTypeScriptPostgresGuard checks that Go and TypeScript can share an account in PostgreSQL.
+func TestTypeScriptPostgresGuard(t *testing.T) {
+	const account = `account/é \'`
+	ctx := t.Context()
+	db, dsn, guard := typescriptBank(t)
 	pay := func(pass fence.Pass) error {
 		return guard.Write(ctx, account, pass, func(tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, "UPDATE accounts SET balance = balance + 1 WHERE id = 1")
@@ -83,14 +90,8 @@ func TestTypeScriptPostgresGuard(t *testing.T) {
 
 // TestTypeScriptManual runs the guarded writes in docs/typescript.md.
 func TestTypeScriptManual(t *testing.T) {
-	dsn := dropBankTables(t, "pgx", postgresServer.get(t).DSN)
-	db := openDSN(t, "pgx", dsn)
-	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	tables := guard.Schema() + "; CREATE TABLE accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL); INSERT INTO accounts VALUES (1, 100)"
-	if _, err := db.ExecContext(t.Context(), tables); err != nil {
+	db, dsn, guard := typescriptBank(t)
+	if _, err := db.ExecContext(t.Context(), guard.Schema()); err != nil {
 		t.Fatal(err)
 	}
 	v := newValues(openRedis(t, redisServer))
