@@ -1096,24 +1096,24 @@ def durable(directory: Path, *flags: str) -> Any:
     return serve("--in-memory=false", "--data-dir", str(directory), *flags)
 
 
-def test_release_does_not_affect_a_new_cluster(tmp_path: Path) -> None:
+def test_release_does_not_affect_a_new_cluster(tmp_path: Path, port: str) -> None:
     """A release does not affect another client's lock in a new cluster, and new grants are kept.
 
     The release is either late or the first request that the new cluster receives.
     """
     binary = os.environ.get("DISTLOCK_BINARY", "distlock")
 
-    with durable(tmp_path / "there") as endpoint:
+    with durable(tmp_path / "there", "--port", port) as endpoint:
         for name in "late", "first":
             subprocess.check_call([binary, "lock", "acquire", name, "--ttl", "1h", "--endpoints", endpoint])
     with distlock.Client(endpoint) as client:
-        with durable(tmp_path / "here", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "here", "--port", port):
             late, first = client.lock("late", ttl=2).acquire(), client.lock("first", ttl=3600).acquire()
             assert (late.token, first.token) == (1, 2)
             run(renew_once(first))
         while not late.lost:
             time.sleep(0.01)
-        with durable(tmp_path / "there", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "there", "--port", port):
             with pytest.raises(distlock.LostError):
                 first.release()
             with pytest.raises(distlock.LostError):
@@ -1127,20 +1127,20 @@ def test_release_does_not_affect_a_new_cluster(tmp_path: Path) -> None:
             new.release()
 
 
-def test_cluster_change_loses_old_locks(tmp_path: Path) -> None:
+def test_cluster_change_loses_old_locks(tmp_path: Path, port: str) -> None:
     """The old lock is lost, and the new cluster's holder with the same token and lease ID is
     unaffected.
     """
     binary = os.environ.get("DISTLOCK_BINARY", "distlock")
 
-    with durable(tmp_path / "there") as endpoint:
+    with durable(tmp_path / "there", "--port", port) as endpoint:
         output = subprocess.check_output([binary, "lock", "acquire", "a", "--ttl", "1h", "--endpoints", endpoint], text=True)
         assert "token 1, lease 1," in output
     with distlock.Client(endpoint) as client:
-        with durable(tmp_path / "here", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "here", "--port", port):
             lock = client.lock("a", ttl=30).acquire()
             assert lock.token == 1
-        with durable(tmp_path / "there", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "there", "--port", port):
             client.lock("b", ttl=3).acquire()
             end = time.monotonic() + 60
             while not lock.lost and time.monotonic() < end:
@@ -1152,7 +1152,7 @@ def test_cluster_change_loses_old_locks(tmp_path: Path) -> None:
             assert client.get("a").holders
 
 
-def test_client_survives_cluster_change(tmp_path: Path) -> None:
+def test_client_survives_cluster_change(tmp_path: Path, port: str) -> None:
     """A service's first check_token, force_release or recall after the change applies to the new
     cluster.
     """
@@ -1161,7 +1161,7 @@ def test_client_survives_cluster_change(tmp_path: Path) -> None:
         "force_release": lambda client, _: client.force_release("force_release"),
         "recall": lambda client, _: client.recall("recall"),
     }
-    with durable(tmp_path / "here") as endpoint:
+    with durable(tmp_path / "here", "--port", port) as endpoint:
         services = {what: distlock.Client(endpoint) for what in operations}
         for service in services.values():
             service.get("a")
@@ -1171,23 +1171,23 @@ def test_client_survives_cluster_change(tmp_path: Path) -> None:
             with pytest.raises(distlock.UnavailableError) as error:
                 run(service._core.call(pb.GetRequest(name="a"), 0.1))
             output = str(error.value)
-    with durable(tmp_path / "there", "--port", endpoint.split(":")[1]), distlock.Client(endpoint) as other:
+    with durable(tmp_path / "there", "--port", port), distlock.Client(endpoint) as other:
         for what, operation in operations.items():
             with services[what] as service:
                 assert operation(service, other.lock(what).acquire().token) in (True, None)
 
 
-def test_watch_fails_after_cluster_change(tmp_path: Path) -> None:
+def test_watch_fails_after_cluster_change(tmp_path: Path, port: str) -> None:
     """Another cluster's events from the same revision do not continue the watch."""
-    with durable(tmp_path / "there") as endpoint, distlock.Client(endpoint) as other:
+    with durable(tmp_path / "there", "--port", port) as endpoint, distlock.Client(endpoint) as other:
         for i in range(10):
             other.lock(f"old {i}").acquire()
     with distlock.Client(endpoint) as client:
-        with durable(tmp_path / "here", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "here", "--port", port):
             events = client.watch("", next_revision(client))
             client.lock("first").acquire()
             assert next(events).name == "first"
-        with durable(tmp_path / "there", "--port", endpoint.split(":")[1]):
+        with durable(tmp_path / "there", "--port", port):
             with pytest.raises(distlock.OutOfRangeError, match="different cluster"):
                 next(events)
 

@@ -18,12 +18,12 @@ from distlock.proto import details_pb2, v1_pb2 as pb
 class Proxy(grpc.GenericRpcHandler):
     """Forwards calls to a server, and runs a hook before or after the next call to a method."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, port: str = "0") -> None:
         self._channel = grpc.insecure_channel(endpoint)
         self.before: Dict[str, Callable[[Any], object]] = {}
         self.after: Dict[str, Callable[[Any], object]] = {}
         self.received: List[pb.AcquireRequest] = []
-        self.endpoint = "127.0.0.1:0"
+        self.endpoint = f"127.0.0.1:{port}"
         self.start()
 
     def start(self) -> None:
@@ -83,10 +83,10 @@ class Proxy(grpc.GenericRpcHandler):
 
 
 @pytest.fixture
-def proxy(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxy]:
+def proxy(distlock_server: str, port: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Proxy]:
     """Returns a proxy, and raises the fast path's timeout so that tests stay on it."""
     monkeypatch.setattr(calls, "FAST_PATH_TIMEOUT", 60)
-    proxy = Proxy(distlock_server)
+    proxy = Proxy(distlock_server, port)
     yield proxy
     proxy.stop()
 

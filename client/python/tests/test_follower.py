@@ -1,6 +1,6 @@
 """Tests for a client that is redirected to a leader whose address it cannot reach."""
 
-import concurrent.futures
+import contextlib
 import socket
 from typing import Any
 
@@ -33,26 +33,17 @@ class Follower(Stub):
 
 
 @pytest.mark.parametrize("fault", ("refuses", "hangs"))
-def test_client_stays_with_a_follower_until_the_leader_is_reachable(fault: str) -> None:
+def test_client_stays_with_a_follower_until_the_leader_is_reachable(fault: str, port: str) -> None:
     leader = Stub(10)
-    with socket.socket() as address, concurrent.futures.ThreadPoolExecutor(8) as pool:
-        address.bind(("127.0.0.1", 0))
-        if fault == "hangs":
-            address.listen()
-        follower = Follower(f"127.0.0.1:{address.getsockname()[1]}")
-        with follower.serve() as endpoint, distlock.Client(endpoint) as client:
+    follower = Follower(f"127.0.0.1:{port}")
+    with follower.serve() as endpoint, distlock.Client(endpoint) as client:
+        with socket.create_server(("127.0.0.1", int(port))) if fault == "hangs" else contextlib.nullcontext():
             for _ in range(3):
                 follower.electing = True
                 client.lock("a").acquire().release()
             assert len(follower.connections) == 1
 
-            server: Any = grpc.server(pool, [leader])
-            address.close()
-            server.add_insecure_port(follower.leader)
-            server.start()
-            try:
-                while not leader.calls["Acquire"]:
-                    follower.electing = True  # only a redirect makes the client dial the leader
-                    client.lock("a").acquire().release()
-            finally:
-                server.stop(None).wait()
+        with leader.serve(port):
+            while not leader.calls["Acquire"]:
+                follower.electing = True  # only a redirect makes the client dial the leader
+                client.lock("a").acquire().release()

@@ -105,13 +105,13 @@ class Stub(grpc.GenericRpcHandler):
         return b""
 
     @contextlib.contextmanager
-    def serve(self, endpoint: str = "127.0.0.1:0") -> Iterator[str]:
+    def serve(self, port: str = "0") -> Iterator[str]:
         with concurrent.futures.ThreadPoolExecutor(20) as pool:
             server = grpc.server(pool, [self])
-            port = server.add_insecure_port(endpoint)
+            bound = server.add_insecure_port(f"127.0.0.1:{port}")
             server.start()
             try:
-                yield f"127.0.0.1:{port}"
+                yield f"127.0.0.1:{bound}"
             finally:
                 server.stop(None).wait()
 
@@ -169,15 +169,15 @@ def test_concurrent_calls_share_one_status_request() -> None:
     assert stub.calls == {"Recall": 5, "Status": 1}
 
 
-def test_level_is_fetched_again_after_reconnect() -> None:
+def test_level_is_fetched_again_after_reconnect(port: str) -> None:
     old, current = Stub(0), Stub(7)
     with contextlib.ExitStack() as until:
-        with current.serve() as endpoint:
+        with current.serve(port) as endpoint:
             client = until.enter_context(distlock.Client(endpoint))
             for _ in range(2):
                 client.recall("a", token=1)
             assert current.calls["Status"] == 1
-        with old.serve(endpoint):
+        with old.serve(port):
             with pytest.raises(distlock.LevelTooLowError):
                 client.recall("a", token=1)
             assert not old.calls["Recall"]
