@@ -12,6 +12,8 @@ import io.github.distlock.testing.Await;
 import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -261,7 +263,9 @@ class DivideTest {
     @ParameterizedTest
     @ValueSource(booleans = {false, true})
     void workerRejoinsAServerThatHasLostItsState(boolean unary) throws Exception {
-        try (var first = new TestServer(); Distlock survivor = Distlock.builder(first.url()).unary(unary).build()) {
+        try (Socket reservation = reservePort();
+                var first = new TestServer("--http-address", "127.0.0.1:" + reservation.getLocalPort());
+                Distlock survivor = Distlock.builder(first.url()).unary(unary).build()) {
             divide(survivor, Items.fixed("a"), this::work, options.ttl(Duration.ofSeconds(2)));
             Await.next("the start", started);
             first.close();
@@ -277,6 +281,14 @@ class DivideTest {
     @ValueSource(strings = {"", "g/items", "g/items/h", "g\ud83d"})
     void invalidGroupIsRejected(String name) {
         assertThrows(IllegalArgumentException.class, () -> client.divide(name, Items.fixed(), this::work, options));
+    }
+
+    /** Returns a socket that keeps other processes from taking its port while a server on that port is down. */
+    private static Socket reservePort() throws IOException {
+        var reservation = new Socket();
+        reservation.setReuseAddress(true); // lets the server bind too
+        reservation.bind(new InetSocketAddress("127.0.0.1", 0));
+        return reservation;
     }
 
     private void work(String item, Hold hold) throws InterruptedException {
