@@ -15,6 +15,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"golang.org/x/sys/unix"
 
+	"github.com/distlock/distlock/internal/test/kit/porttest"
 	"github.com/distlock/distlock/internal/test/kit/ptytest"
 )
 
@@ -134,17 +135,11 @@ func sessionCommand(ts *testscript.TestScript, _ bool, args []string) {
 
 func init() {
 	commands["session"] = sessionCommand
-	// ownport points $PORT and the clients at a port for a server that the script starts. A bound
-	// socket that does not listen reserves the port while that server is down.
+	// ownport points $PORT and the clients at a reserved port, for a server that the script starts.
 	commands["ownport"] = func(ts *testscript.TestScript, _ bool, _ []string) {
-		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+		port, release, err := porttest.Reserve()
 		ts.Check(err)
-		ts.Defer(func() { unix.Close(fd) })
-		ts.Check(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
-		ts.Check(unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}))
-		address, err := unix.Getsockname(fd)
-		ts.Check(err)
-		port := strconv.Itoa(address.(*unix.SockaddrInet4).Port)
+		ts.Defer(release)
 		ts.Setenv("PORT", port)
 		ts.Setenv("DISTLOCK_ENDPOINTS", "127.0.0.1:"+port)
 	}

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"flag"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/distlock/distlock/internal/featurelevel"
 	"github.com/distlock/distlock/internal/test/kit/build"
+	"github.com/distlock/distlock/internal/test/kit/porttest"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -35,12 +35,11 @@ func TestRecord(t *testing.T) {
 	}
 	level, binary := build.Since(*record)[0].Level, build.Release(t, *record)
 	made := t.TempDir()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, release, err := porttest.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Close()
-	_, port, _ := net.SplitHostPort(l.Addr().String())
+	defer release()
 	args := []string{"--address", "127.0.0.1", "--port", port, "--data-dir", filepath.Join(made, "data"), "--snapshot-mib", "1"}
 	if *record != build.First {
 		args = append(args, "--http-address", "none")
@@ -50,7 +49,7 @@ func TestRecord(t *testing.T) {
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
-	r := newRecorder(t, connect(t, l.Addr().String()))
+	r := newRecorder(t, connect(t, "127.0.0.1:"+port))
 	r.fill(filepath.Join(made, "data", "snapshots"))
 	if level >= featurelevel.Recalls {
 		r.fillNewer()

@@ -24,6 +24,8 @@ import (
 	_ "github.com/go-sql-driver/mysql" // driver "mysql"
 	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx"
 	"github.com/redis/go-redis/v9"
+
+	"github.com/distlock/distlock/internal/test/kit/porttest"
 )
 
 // Server is a running server. Stop shuts it down and removes its data.
@@ -41,6 +43,8 @@ type Server struct {
 	err    error // the process's exit error; valid once exited is closed
 	quit   syscall.Signal
 	crash  syscall.Signal
+
+	releasePort func()
 }
 
 // Pid returns the server's process ID.
@@ -67,6 +71,7 @@ func (s *Server) Stop() error {
 		s.cmd.Process.Kill()
 		<-s.exited
 	}
+	s.releasePort()
 	return os.RemoveAll(s.dir)
 }
 
@@ -311,33 +316,21 @@ func run(as *syscall.Credential, dir string, name string, args ...string) error 
 	return nil
 }
 
-// start starts a server and waits until it responds. It retries, because another process may grab the
-// free port first.
+// start starts a server on a reserved port, and waits until it responds.
 func start(as *syscall.Credential, dir string, args func(port string) (args []string, dsn string), ping func(ctx context.Context, dsn string) error) (*Server, error) {
-	var err error
-	for range 3 {
-		var s *Server
-		if s, err = startOnce(as, dir, args, ping); err == nil {
-			return s, nil
-		}
-	}
-	os.RemoveAll(dir)
-	return nil, err
-}
-
-func startOnce(as *syscall.Credential, dir string, args func(string) ([]string, string), ping func(context.Context, string) error) (*Server, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, releasePort, err := porttest.Reserve()
 	if err != nil {
-		return nil, err
-	}
-	_, port, err := net.SplitHostPort(l.Addr().String())
-	l.Close()
-	if err != nil {
+		os.RemoveAll(dir)
 		return nil, err
 	}
 	all, dsn := args(port)
-	s := &Server{DSN: dsn, as: as, args: all, ping: ping, dir: dir, log: new(lockedBuffer), quit: syscall.SIGTERM, crash: syscall.SIGKILL}
-	return s, s.run()
+	s := &Server{DSN: dsn, as: as, args: all, ping: ping, dir: dir, log: new(lockedBuffer), quit: syscall.SIGTERM, crash: syscall.SIGKILL, releasePort: releasePort}
+	if err := s.run(); err != nil {
+		releasePort()
+		os.RemoveAll(dir)
+		return nil, err
+	}
+	return s, nil
 }
 
 // run starts the process and waits until it responds.
