@@ -71,7 +71,7 @@ def test_django_commits_under_the_lock(tmp_path: pathlib.Path) -> None:
         cursor.execute("INSERT INTO bank_account VALUES (1, 0)")
 
     with serve("--in-memory=false", "--data-dir", str(tmp_path / "data")) as endpoint, distlock.Client(endpoint, timeout=600) as client:
-        names: Dict[str, Any] = {"client": client, "Account": Account, "redirect": str}
+        names: Dict[str, Any] = {"client": client, "Account": Account}
         exec(next(program for program in programs("docs/python.md") if "def deposit" in program), names)  # noqa: S102
         view = BaseHandler().make_view_atomic(names["deposit"])  # applies ATOMIC_REQUESTS
         view(None, 1)

@@ -98,14 +98,14 @@ func TestTypeScriptManual(t *testing.T) {
 	connectionString, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
 	example := strings.NewReplacer(
 		"distlock.distlock_fence", sqlfence.DefaultTable,
-		"new pg.Pool()", fmt.Sprintf("new pg.Pool({ connectionString: %q, allowExitOnIdle: true })", connectionString),
-		"new Redis()", fmt.Sprintf("(globalThis.connection = new Redis(%q))", redisServer.get(t).DSN),
+		"new pg.Pool()", fmt.Sprintf("new pg.Pool({ connectionString: %q })", connectionString),
+		"new Redis()", fmt.Sprintf("new Redis(%q)", redisServer.get(t).DSN),
 	).Replace(typescriptExample(t, "PostgresGuard"))
 
 	_, url := serveHTTP(t)
 	program := exec.CommandContext(t.Context(), "node", "--input-type=module")
 	program.Dir, program.Env = typescriptBuild, append(os.Environ(), "DISTLOCK_URL="+url)
-	program.Stdin = strings.NewReader(example + "\nglobalThis.connection.disconnect();")
+	program.Stdin = strings.NewReader(example)
 	if out, err := program.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
