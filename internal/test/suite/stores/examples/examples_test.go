@@ -10,7 +10,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,6 +24,7 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
+	"github.com/distlock/distlock/internal/test/kit/porttest"
 )
 
 // newest is a pass that makes every real grant stale.
@@ -138,9 +138,13 @@ func endlessJobWithMaxDoubt(t *testing.T, dir string) string {
 
 func TestJobKeepsWritingDuringOutage(t *testing.T) {
 	t.Parallel()
+	port, release, err := porttest.Reserve()
+	check(t, err)
+	defer release()
 	cfg := server.Config{DataDir: t.TempDir()}
+	cfg.Port, err = strconv.Atoi(port)
+	check(t, err)
 	srv := startLockServerWith(t, cfg)
-	cfg.Port = srv.Addr().(*net.TCPAddr).Port
 	job := srv.start(endlessJobWithMaxDoubt(t, t.TempDir()))
 	token := job.await(`saved batch \d+ with token (\d+)$`)[1]
 
