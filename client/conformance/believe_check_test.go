@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
@@ -96,7 +98,7 @@ func (h *holdHistory) observe(seen time.Duration, event *pb.Event) {
 
 // violations lists the losses that were not final, and the holds that a client relied on when
 // another could have had the lock. After an operator's force-release or revocation, the holder
-// may rely on the last renewal that it had sent, but on no later one.
+// may rely on the last renewal that it had sent, but on no later one that lists the loss.
 func (h *holdHistory) violations() (found []string) {
 	for _, b := range h.beliefs {
 		report := func(format string, args ...any) {
@@ -115,6 +117,9 @@ func (h *holdHistory) violations() (found []string) {
 		limit, cause := end.seen, end.event.GetCause()
 		forced := cause == pb.EndCause_END_CAUSE_FORCE_RELEASED || cause == pb.EndCause_END_CAUSE_REVOKED
 		if forced && end.event.GetBy() == operator {
+			if h.mayBeUnlisted(end.event) {
+				continue // the client finds out from a token check, which may be delayed
+			}
 			limit += roundTTL * 5 / 6
 		}
 		if ended && b.until > limit {
@@ -122,6 +127,22 @@ func (h *holdHistory) violations() (found []string) {
 		}
 	}
 	return found
+}
+
+// mayBeUnlisted reports whether later losses of the same lease displaced a loss from the renewals'
+// list while the client could still rely on an earlier renewal.
+func (h *holdHistory) mayBeUnlisted(loss *pb.Event) bool {
+	displacing := 0
+	for _, end := range h.ends {
+		other := end.event
+		isLoss := other.GetKind() == pb.Event_KIND_ENDED && other.GetCause() != pb.EndCause_END_CAUSE_RELEASED
+		isLater := other.GetRevision() > loss.GetRevision()
+		isSoon := other.GetTime().AsTime().Sub(loss.GetTime().AsTime()) <= roundTTL*5/6
+		if isLoss && isLater && isSoon && other.GetLeaseId() == loss.GetLeaseId() {
+			displacing++
+		}
+	}
+	return displacing >= listedLosses
 }
 
 func TestViolationsAreFound(t *testing.T) {
@@ -164,6 +185,41 @@ func TestViolationsAreFound(t *testing.T) {
 		got := strings.Join(h.violations(), "; ")
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: violations = %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// TestOnlyUnlistedBreaksMayBeNoticedLate checks the limit in docs/semantics.md under "Releasing".
+func TestOnlyUnlistedBreaksMayBeNoticedLate(t *testing.T) {
+	const broken, overdue = pb.EndCause_END_CAUSE_FORCE_RELEASED, pb.EndCause_END_CAUSE_OVERDUE
+	start := time.Unix(0, 0)
+	for name, c := range map[string]struct {
+		cause  pb.EndCause
+		change func(last *pb.Event) // the last of the losses that displace the first
+		want   int
+	}{
+		"displaced":            {broken, func(*pb.Event) {}, 0},
+		"not a break":          {pb.EndCause_END_CAUSE_RECALLED, func(*pb.Event) {}, 1},
+		"one came earlier":     {broken, func(e *pb.Event) { e.Revision = 0 }, 1},
+		"one came too late":    {broken, func(e *pb.Event) { e.Time = timestamppb.New(start.Add(roundTTL)) }, 1},
+		"one was a release":    {broken, func(e *pb.Event) { e.Cause = pb.EndCause_END_CAUSE_RELEASED }, 1},
+		"one of another lease": {broken, func(e *pb.Event) { e.LeaseId++ }, 1},
+	} {
+		h := newHoldHistory()
+		h.beliefs = []*belief{{name: "a", token: 1, until: time.Hour}}
+		var events []*pb.Event
+		for n := uint64(1); n <= 1+listedLosses; n++ {
+			events = append(events, &pb.Event{
+				Kind: pb.Event_KIND_ENDED, Revision: n, Token: n, LeaseId: 1, Cause: overdue, By: operator, Time: timestamppb.New(start),
+			})
+		}
+		events[0].Cause = c.cause
+		c.change(events[listedLosses])
+		for _, event := range events {
+			h.observe(time.Minute, event)
+		}
+		if got := h.violations(); len(got) != c.want {
+			t.Errorf("%s: violations = %q, want %d", name, got, c.want)
 		}
 	}
 }
