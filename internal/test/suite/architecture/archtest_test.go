@@ -142,7 +142,9 @@ var allowedTestImports = map[string][]string{
 	"transport":               {"internal/server", "internal/test/kit/http2test", "client"},
 	"internal/server/replica": {"internal/test/kit/porttest", "fence"},
 	"internal/server":         {"client"},
-	"cmd/distlock":            {"internal/test/kit/porttest", "internal/test/kit/proctest", "internal/test/kit/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1"},
+	"cmd/distlock": {
+		"internal/test/kit/porttest", "internal/test/kit/proctest", "internal/test/kit/ptytest", "client/clienttest", "proto/distlock", "proto/distlock/v1",
+	},
 
 	"cmd/distlock/internal/actions": {"client", "internal/server"},
 }
