@@ -92,6 +92,11 @@ func (s *diskScene) isolate(id string, cut bool) {
 	s.net.set(cut, bothDirections(id, others...)...)
 }
 
+// awaitHandover waits until the leader is not handing over to a member with a faster disk.
+func (s *diskScene) awaitHandover() {
+	eventually(s.t, "no handover is in progress", func() bool { return !s.leader().diskWatch.handing.Load() })
+}
+
 func (s *diskScene) term() (highest uint64) {
 	for _, n := range s.nodes {
 		highest = max(highest, n.Term())
@@ -469,8 +474,7 @@ func (s *diskScene) injectFault(random *rand.Rand) string {
 		s.disks[leader.nodeID].Set(before)
 		return "the leader's disk hung"
 	case 3:
-		// No leader can be elected while all disks hang, so a handover must finish first.
-		eventually(s.t, "no handover is in progress", func() bool { return !s.leader().diskWatch.handing.Load() })
+		s.awaitHandover() // no leader can be elected while all disks hang
 		s.setAll(hangs)
 		time.Sleep(length)
 		s.setAll(fastSync)

@@ -43,6 +43,7 @@ func TestRandomDisks(t *testing.T) {
 				}
 			}
 			s.setAll(fastSync)
+			s.awaitHandover() // meanwhile, the old leader redirects commits
 			if err := commit(s.leader()); err != nil {
 				t.Errorf("a commit after the faults failed: %v", err)
 			}
