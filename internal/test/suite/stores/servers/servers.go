@@ -324,7 +324,10 @@ func start(as *syscall.Credential, dir string, args func(port string) (args []st
 		return nil, err
 	}
 	all, dsn := args(port)
-	s := &Server{DSN: dsn, as: as, args: all, ping: ping, dir: dir, log: new(lockedBuffer), quit: syscall.SIGTERM, crash: syscall.SIGKILL, releasePort: releasePort}
+	s := &Server{
+		DSN: dsn, as: as, args: all, ping: ping, dir: dir, log: new(lockedBuffer),
+		quit: syscall.SIGTERM, crash: syscall.SIGKILL, releasePort: releasePort,
+	}
 	if err := s.run(); err != nil {
 		releasePort()
 		os.RemoveAll(dir)
