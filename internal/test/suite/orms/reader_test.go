@@ -186,8 +186,8 @@ func (r *reader) fenceTables() {
 
 	r.write("guarded.py", strings.NewReplacer("psycopg2", "psycopg", "postgres://user@localhost/bank", "", `Client("localhost:33051")`, "Client.from_env()").
 		Replace(r.block("python", "PostgresGuard(")))
-	withoutRedis := regexp.MustCompile(`(?m)^(import \{ Redis|const redis|await redis).*`).ReplaceAllString(r.block("typescript", "PostgresGuard("), "")
-	r.write("guarded.mts", strings.Replace(withoutRedis, "pg.Pool()", "pg.Pool({ allowExitOnIdle: true })", 1))
+	redisLines := regexp.MustCompile(`(?m)^(import \{ Redis|(const|await) (redis|connection)\b).*`)
+	r.write("guarded.mts", redisLines.ReplaceAllString(r.block("typescript", "PostgresGuard("), ""))
 	r.write("Guarded.java", fmt.Sprintf(javaProgram, r.block("java", "JdbcGuard.")))
 	r.succeeds(settings + "python guarded.py")
 	r.succeeds(settings + tools + "/node_modules/.bin/tsc --noCheck --target es2022 --module nodenext guarded.mts; node guarded.mjs")
