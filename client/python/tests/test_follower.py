@@ -2,7 +2,6 @@
 
 import contextlib
 import socket
-from typing import Any
 
 import grpc
 import pytest
