@@ -5,7 +5,6 @@ import concurrent.futures
 import contextlib
 import logging
 import queue
-import socket
 import subprocess
 import sys
 import threading
@@ -220,7 +219,7 @@ def test_callback_can_call_the_client(distlock_server: str, other: distlock.Clie
         other.lock("yielding", wait=PATIENCE).acquire()
 
 
-def test_wait_without_a_server_is_logged_once(finish: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wait_without_a_server_is_logged_once(finish: threading.Event, monkeypatch: pytest.MonkeyPatch, port: str) -> None:
     """The handler blocks, which must not stop the client."""
     messages: "queue.Queue[str]" = queue.Queue()
 
@@ -232,11 +231,9 @@ def test_wait_without_a_server_is_logged_once(finish: threading.Event, monkeypat
     monkeypatch.setattr(servers, "SILENCE_WARNING", 0.1)
     monkeypatch.setattr(logging.getLogger("distlock"), "handlers", [Stuck()])
     monkeypatch.setattr(core, "CLOSE_TIMEOUT", 0)
-    with socket.socket() as deaf:
-        deaf.bind(("127.0.0.1", 0))
-        endpoint = f"127.0.0.1:{deaf.getsockname()[1]}"
-        with distlock.Client(endpoint) as client:
-            pytest.raises(distlock.UnansweredError, client.lock("a", wait=2).acquire)
+    endpoint = f"127.0.0.1:{port}"
+    with distlock.Client(endpoint) as client:
+        pytest.raises(distlock.UnansweredError, client.lock("a", wait=2).acquire)
     assert f"{endpoint}: failed to connect" in messages.get(timeout=PATIENCE)
     finish.set()
     pytest.raises(queue.Empty, messages.get, timeout=0.1)
