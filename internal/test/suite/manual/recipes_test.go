@@ -22,14 +22,7 @@ var shortenRecipes = strings.NewReplacer(
 // TestRecipes runs the scenarios in testdata/recipes/checks.md, which use the commands and files
 // of docs/recipes.md. It fails if the page has a command or file that no scenario uses.
 func TestRecipes(t *testing.T) {
-	testdata := filepath.Join(repository, "internal", "test", "suite", "manual", "testdata", "recipes")
-	install := exec.Command(filepath.Join(testdata, "tools", "install.sh"))
-	install.Stderr = os.Stderr
-	tools, err := install.Output()
-	if err != nil {
-		t.Fatalf("failed to install the tools: %v", err)
-	}
-
+	testdata, tools := installTools(t)
 	checks := &document{file: filepath.Join(testdata, "checks.md"), name: "checks"}
 	text, err := os.ReadFile(checks.file)
 	if err != nil {
@@ -49,7 +42,7 @@ func TestRecipes(t *testing.T) {
 		t.Fatal(err)
 	}
 	setup := block{steps: []step{{command: fmt.Sprintf("cp -R %s/. %s/. . && tools=%s && . ./helpers.sh",
-		quote(filepath.Join(testdata, "project")), quote(saved), quote(strings.TrimSpace(string(tools))))}}}
+		quote(filepath.Join(testdata, "project")), quote(saved), quote(tools))}}}
 	for _, s := range checks.sections[1:] {
 		t.Run(s.title, func(t *testing.T) {
 			t.Parallel()
@@ -58,6 +51,18 @@ func TestRecipes(t *testing.T) {
 			session.run(t, checks, append([]block{setup}, s.blocks...))
 		})
 	}
+}
+
+// installTools installs the recipes' tools. It returns the directories of the test data and the tools.
+func installTools(t *testing.T) (testdata, tools string) {
+	testdata = filepath.Join(repository, "internal", "test", "suite", "manual", "testdata", "recipes")
+	install := exec.Command(filepath.Join(testdata, "tools", "install.sh"))
+	install.Stderr = os.Stderr
+	out, err := install.Output()
+	if err != nil {
+		t.Fatalf("failed to install the tools: %v", err)
+	}
+	return testdata, strings.TrimSpace(string(out))
 }
 
 // recipes returns the page's named blocks, and the lines of its other blocks as commands.
@@ -91,18 +96,23 @@ func recipes(t *testing.T) (commands []string, files []block) {
 func expand(t *testing.T, checks string, commands []string) string {
 	unused := slices.Clone(commands)
 	checks = regexp.MustCompile(`\{\{[^}]+\}\}`).ReplaceAllStringFunc(checks, func(placeholder string) string {
-		text := strings.Trim(placeholder, "{}")
-		found := slices.DeleteFunc(slices.Clone(commands), func(c string) bool { return !strings.Contains(c, text) })
-		if len(found) != 1 {
-			t.Fatalf("%s matches %d commands, want 1: %q", placeholder, len(found), found)
-		}
-		unused = slices.DeleteFunc(unused, func(c string) bool { return c == found[0] })
-		return quote(shortenRecipes.Replace(found[0]))
+		found := findCommand(t, commands, strings.Trim(placeholder, "{}"))
+		unused = slices.DeleteFunc(unused, func(c string) bool { return c == found })
+		return quote(shortenRecipes.Replace(found))
 	})
 	if len(unused) > 0 {
 		t.Errorf("no check runs these commands: %q", unused)
 	}
 	return checks
+}
+
+// findCommand returns the only command that contains text.
+func findCommand(t *testing.T, commands []string, text string) string {
+	found := slices.DeleteFunc(slices.Clone(commands), func(c string) bool { return !strings.Contains(c, text) })
+	if len(found) != 1 {
+		t.Fatalf("%q matches %d commands, want 1: %q", text, len(found), found)
+	}
+	return found[0]
 }
 
 // quote quotes a word for the shell.

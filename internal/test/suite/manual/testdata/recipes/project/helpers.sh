@@ -1,8 +1,10 @@
 # The environment and shell functions of checks.md. The caller sets $tools.
-export PATH="$PWD/bin:$tools/python/bin:$tools/opentofu/bin:$PATH" CLASSPATH="$tools/jars/*" TMPDIR="$PWD"
+export PATH="$PWD/bin:$tools/python/bin:$tools/conda/bin:$PATH" CLASSPATH="$tools/jars/*" TMPDIR="$PWD"
 export JDK_JAVA_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
 export CHECKPOINT_DISABLE=1 TF_CLI_CONFIG_FILE=/dev/null
 export DISTLOCK_URL="http://${DISTLOCK_ENDPOINTS%:*}:50080"
+export NGINX="$tools/conda/sbin/nginx" no_proxy='*'
+export SERVICE_ADDRESS="${SERVICE_ADDRESS:-$DISTLOCK_ADDRESS:8000}" BACKEND_ADDRESS="${BACKEND_ADDRESS:-$DISTLOCK_ADDRESS:8001}"
 declare -A pids
 touch log
 
@@ -98,6 +100,20 @@ fail_over() {
 	await c logged 3
 	await_killed 2
 	tail -n +3 log
+}
+
+# hand_over LOCK COMMAND READY recalls a service, and stops the standby that takes over. The service prints READY once it has started.
+hand_over() {
+	rm -f a.out b.out
+	start a "$2"
+	await a grep -qs "$3" a.out
+	start b "$2"
+	await b queued "$1"
+	recall "$1" 1h
+	ended a
+	await b grep -q "$3" b.out
+	recall "$1" 1h
+	ended b >/dev/null
 }
 
 # resources prints the status of each resource in OpenTofu's state.

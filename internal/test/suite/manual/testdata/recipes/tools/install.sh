@@ -14,8 +14,8 @@ need java "Debian's default-jre-headless package"
 test -e "$tools/installed" || {
 	need mvn "Debian's maven package"
 	need micromamba "it from conda-forge"
-	rm -rf "$tools/opentofu"
-	micromamba create -q -y -p "$tools/opentofu" --override-channels -c conda-forge opentofu=1.11.5
+	rm -rf "$tools/conda"
+	micromamba create -q -y -p "$tools/conda" --override-channels -c conda-forge nginx=1.31.1 opentofu=1.11.5
 	python3 -m venv --clear "$tools/python"
 	"$tools/python/bin/pip" install -q --disable-pip-version-check -r requirements.txt
 	mvn -B -q -Dmaven.repo.local="$tools/maven" -DoutputDirectory="$tools/jars" \

@@ -1,0 +1,2 @@
+#!/bin/sh
+curl -s "$BACKEND_ADDRESS" | cat >>results
