@@ -18,6 +18,7 @@ var Releases = []Version{
 	{"c457b218", 12},
 	{"75a8ad42", 13},
 	{"4ef5f439", 13},
+	{"f8a25ba0", 14},
 }
 
 // The first release that has each part.
