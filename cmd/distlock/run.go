@@ -23,6 +23,7 @@ type runOptions struct {
 	remote
 	request              acquireFlags
 	nonblock             bool
+	signalCommandOnly    bool
 	conflictCode         int
 	holdAtLeast          time.Duration
 	maxPause             time.Duration
@@ -48,13 +49,21 @@ func runCommand() *cobra.Command {
 
 If the lock cannot be renewed, the command and its descendants get SIGTERM, and
 then SIGKILL before the lock can be granted to another client. The same happens
-before the maximum hold time ends. If the lock is recalled, the command gets
-SIGTERM and must exit by the recall's deadline.
+before the maximum hold time ends.
 
 With --max-pause, they are paused instead if the lock cannot be renewed. They
 continue once a server confirms that the lock is still held, and are killed if
 it is lost or the time passes. If one of them cannot be paused, as under sudo,
 they get SIGTERM. Work elsewhere, as with docker or ssh, is not paused.
+
+A forwarded signal, --warn-signal and --recall-signal go to the command and the
+descendants in its process group. If the command handles SIGHUP, SIGUSR1 or
+SIGUSR2, that signal skips the descendants that have no handler for it. After a
+recall, the command must exit by the recall's deadline.
+
+Use --signal-command-only for a service that stops its own workers. Only the
+command then gets these signals and SIGTERM. SIGKILL, SIGCONT and pauses still
+cover all descendants.
 
 If a lock name starts with a dash, put it between two '--' separators:
   distlock run -- -name -- CMD
@@ -76,7 +85,7 @@ The command's environment includes:
 The exit code is the command's own, or one of these:
   75   the lock was not acquired in time (change this code with -E)
   76   the lock was lost or overdue, or a process could not be killed
-  77   another run replaced this one, and this one also uses --replace
+  77   another run replaced or overtook this one, which also uses --replace
   126  the command cannot be executed
   127  the command was not found`,
 		Example: `  distlock run nightly -- ./backup.sh
@@ -85,6 +94,7 @@ The exit code is the command's own, or one of these:
   distlock run nightly --hold-at-most 2h -- ./backup.sh       # stop if it hangs
   distlock run train --max-pause 10m -- ./train.sh            # outlast outages
   distlock run gpu --slots gpu0,gpu1 -- ./train.sh            # one run per GPU
+  distlock run worker --signal-command-only -- celery -A tasks worker
   distlock run api --replace -- ./serve    # take over from the current holder`,
 		Args: func(cmd *cobra.Command, args []string) (err error) {
 			o.names, o.argv, err = cmdline.SplitWrapped(cmd, args)
@@ -102,6 +112,7 @@ The exit code is the command's own, or one of these:
 	flags.StringVar(&o.warnName, "warn-signal", "", "signal to send to the command after half the TTL without a renewal or near the maximum hold time, such as USR1")
 	flags.StringArrayVar(&o.slotLists, "slots", nil, "use the lock as a semaphore with one permit for each of these comma-separated `NAMES`")
 	flags.StringVar(&o.recallName, "recall-signal", "TERM", "signal to send to the command when the lock is recalled")
+	flags.BoolVar(&o.signalCommandOnly, "signal-command-only", false, "send signals other than SIGKILL only to the command, so that it can stop its own workers")
 	cmdline.DurationVar(flags, &o.replace, "replace", "", 0, "take over the lock from its holder, whose command gets this long to exit")
 	flags.Lookup("replace").NoOptDefVal = "30s"
 	cmd.SetFlagErrorFunc(explainFlockFlag)

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
@@ -43,6 +42,8 @@ type runner struct {
 	settled   bool                         // a release was attempted, or the lock is left to expire
 
 	identity atomic.Pointer[client.Identity] // nil until readLock has fetched it
+
+	wasAskedToStop bool // the command's exit code 0 does not show that it has finished its work
 
 	hasMinHold   bool        // the server enforces --hold-at-least
 	isWaitingOut atomic.Bool // the lock is released, so an outage no longer matters
@@ -90,6 +91,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 		return r.notStarted(lock, cmdline.ExitFailed, err)
 	}
 	command := supervise.Command{Path: path, Args: r.argv, Env: env, TTL: effectiveTTL(lock), Left: lock.Remaining, Renewals: r.renewals, Linger: linger}
+	command.SignalCommandOnly = r.signalCommandOnly
 	if r.maxPause > 0 {
 		command.MaxPause = func() time.Duration { return r.pauseLimit(lock) }
 		r.warnAboutPause()
@@ -125,6 +127,7 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 	for {
 		select {
 		case sig := <-r.signals:
+			r.noteSignal(sig)
 			if r.endsPause(sig) {
 				r.endedBy = sig.(syscall.Signal)
 				process.Kill()
@@ -138,6 +141,7 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 		case <-recalled:
 			recall, _ := lock.Recall()
 			cmdline.Notify("%s being recalled by %s: the command has %s to exit", lockSubject(lock), describeRecaller(recall), output.Duration(recall.Remaining))
+			r.noteLastCall(r.recall)
 			process.Signal(r.recall)
 			recalled = nil
 		case <-r.atRisk:
@@ -145,11 +149,13 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 				cmdline.Notify("no renewal for half the TTL; the command will be stopped unless one succeeds soon")
 			}
 			if r.warn != 0 {
+				r.noteSignal(r.warn)
 				process.Signal(r.warn)
 			}
 		case <-r.nearLimit:
 			cmdline.Notify("%s near the maximum hold time of %v; the command will be stopped soon", lockSubject(lock), lock.AtMost())
 			if r.warn != 0 {
+				r.noteLastCall(r.warn)
 				process.Signal(r.warn)
 			}
 		case e := <-process.Events():
@@ -164,6 +170,9 @@ func (r *runner) superviseCommand(lock *client.Lock, process *supervise.Process)
 				r.reportPause(lock, e)
 			}
 		case <-process.Done():
+			for len(r.signals) > 0 { // after Ctrl-C, the command may be quicker than this loop
+				r.noteSignal(<-r.signals)
+			}
 			return process.Wait()
 		}
 	}
@@ -198,7 +207,7 @@ func (r *runner) finish(c *client.Client, lock *client.Lock, result supervise.Re
 	if !endangered && !r.hasMinHold && !r.waitAtLeast(lock, granted) {
 		return r.exit(result)
 	}
-	lock.SetOutcome(outcomeOf(result, endangered, lock.Ending()))
+	r.setOutcome(lock, result, endangered)
 	err := r.release(lock, r.releaseTimeout(lock, endangered))
 	var lost *client.LostError
 	switch {
@@ -224,23 +233,6 @@ func (r *runner) releaseTimeout(lock *client.Lock, endangered bool) time.Duratio
 		return r.timeout
 	}
 	return 3 * time.Second
-}
-
-// outcomeOf says how the command ended. A command that had to be stopped has failed, whatever its exit code.
-func outcomeOf(result supervise.Result, wasStopped, isNearLimit bool) client.Outcome {
-	detail := fmt.Sprintf("exit %d", result.Code)
-	if result.Signal != 0 {
-		detail = "killed by " + cmp.Or(unix.SignalName(result.Signal), result.Signal.String())
-	}
-	switch {
-	case result.WatchdogDied:
-		return client.Outcome{Detail: "killed with its watchdog"}
-	case wasStopped && isNearLimit:
-		return client.Outcome{Detail: "stopped at its maximum hold time, " + detail}
-	case wasStopped:
-		return client.Outcome{Detail: "stopped for lack of renewals, " + detail}
-	}
-	return client.Outcome{Succeeded: result.Code == 0, Detail: detail}
 }
 
 // lostExit returns the exit error for a command that was stopped because its lock was lost.

@@ -44,7 +44,11 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		err = r.checkSelfDeadlock(callCtx, c)
 	}
 	var lock *client.Lock
-	if err == nil {
+	switch {
+	case err != nil:
+	case r.replace > 0:
+		lock, err = r.requestReplacement(callCtx, c)
+	default:
 		lock, err = r.requestLock(callCtx, c)
 	}
 	cancel()

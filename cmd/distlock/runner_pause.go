@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/distlock/distlock/client"
@@ -90,8 +89,7 @@ func remoteClient(argv []string) string {
 
 // endsPause reports whether a signal ends the run, because the paused command cannot handle it.
 func (r *runner) endsPause(sig os.Signal) bool {
-	asksToExit := sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
-	return asksToExit && !r.pausedAt.IsZero()
+	return asksToExit(sig) && !r.pausedAt.IsZero()
 }
 
 // pauseExit returns the exit error for a paused command that was killed although its lock was not lost, or nil.

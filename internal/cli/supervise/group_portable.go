@@ -19,7 +19,7 @@ func commandAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: t
 // setDefault does nothing, because Go has no portable way to remove its signal handlers.
 func setDefault(syscall.Signal) {}
 
-// signal signals the command's group. It first waits up to a second for the command's process to
+// signal signals the command or its group. It first waits up to a second for the command's process to
 // exec, because until then Go's handlers would discard the signal or print a stack trace.
 func (w *watchdog) signal(sig syscall.Signal) {
 	for {
@@ -27,13 +27,28 @@ func (w *watchdog) signal(sig syscall.Signal) {
 			break
 		}
 	}
-	syscall.Kill(-w.group, sig)
+	switch w.audienceOf(sig) {
+	case wholeGroup:
+		syscall.Kill(-w.group, sig)
+	case handlersOnly:
+		for _, p := range w.descendants() {
+			if handles(p.pid, sig) {
+				_ = syscall.Kill(p.pid, sig) // it may have exited
+			}
+		}
+	case commandOnly:
+		w.signalCommand(sig)
+	}
 }
 
 // terminate sends SIGTERM. On a terminal, it leaves a suspended command stopped until SIGKILL,
 // because a resumed shell would take over the terminal.
 func (w *watchdog) terminate([]process) {
-	syscall.Kill(-w.group, syscall.SIGTERM)
+	if w.signalsCommandOnly {
+		w.signalCommand(syscall.SIGTERM)
+	} else {
+		syscall.Kill(-w.group, syscall.SIGTERM)
+	}
 	if !onTerminal() {
 		syscall.Kill(-w.group, syscall.SIGCONT)
 	}

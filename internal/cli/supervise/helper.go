@@ -24,7 +24,7 @@ const (
 func init() {
 	switch {
 	case len(os.Args) > 1 && os.Args[1] == watchdogCommand:
-		os.Exit(watchdogMain(os.Args[2:]))
+		os.Exit(watchdogMain())
 	case len(os.Args) > 1 && os.Args[1] == beginCommand:
 		os.Exit(beginMain(os.Args[2:]))
 	case len(os.Args) > 1 && os.Args[1] == probeCommand:

@@ -1,6 +1,10 @@
 package supervise
 
-import "golang.org/x/sys/unix"
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
 
 type process struct {
 	pid     int
@@ -19,4 +23,10 @@ func groupMembers(group int) []process {
 		}
 	}
 	return found
+}
+
+// handles reports whether a process catches or ignores a signal.
+func handles(pid int, sig syscall.Signal) bool {
+	info, err := unix.SysctlKinfoProc("kern.proc.pid", pid)
+	return err == nil && uint64(info.Proc.P_sigcatch|info.Proc.P_sigignore)&bit(sig) != 0
 }

@@ -162,16 +162,40 @@ func (p *Process) sweep(c *sweeper) (done bool, left []string, slow string, paus
 func commandAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
 func (w *watchdog) signal(sig syscall.Signal) {
-	signalAll(descendants(), sig, func(p process) bool { return p.group == w.group || p.pid == w.pid })
+	inGroup := func(p process) bool { return p.group == w.group || p.pid == w.pid }
+	switch w.audienceOf(sig) {
+	case wholeGroup:
+		signalAll(descendants(), sig, inGroup)
+	case handlersOnly:
+		family := descendants()
+		nested := nestedIn(family)
+		signalAll(family, sig, func(p process) bool { return inGroup(p) && !nested[p.pid] && handles(p.pid, sig) })
+	case commandOnly:
+		w.signalCommand(sig)
+	}
 }
 
-// terminate sends SIGTERM. It stops early if SIGKILL becomes due, which a large command can cause.
+// nestedIn returns the PIDs of the helpers and commands of nested runs. If they are left out of a signal,
+// each run forwards it by its own rule.
+func nestedIn(family []process) map[int]bool {
+	nested := map[int]bool{}
+	for _, p := range family { // parents come first
+		nested[p.pid] = nested[p.parent] || p.name == witnessName || p.runsWatchdog()
+	}
+	return nested
+}
+
+// terminate sends SIGTERM, also outside the command's group. It stops early if SIGKILL becomes due, which a large command can cause.
 func (w *watchdog) terminate(family []process) {
 	if family == nil {
 		family = descendants()
 	}
 	hasTime := func(process) bool { return untilKill(w.remaining(), w.ttl) > 0 }
-	signalAll(family, syscall.SIGTERM, hasTime)
+	if w.signalsCommandOnly {
+		w.signalCommand(syscall.SIGTERM)
+	} else {
+		signalAll(family, syscall.SIGTERM, hasTime)
+	}
 	// Leave a command that is suspended on a terminal stopped until SIGKILL, because a
 	// resumed shell would take over the terminal.
 	if command, _ := readProcess(w.pid); !command.stopped || !onTerminal() {

@@ -19,6 +19,7 @@ import (
 // its own group until the command is stopped for using it, so that Ctrl-C reaches that whole group.
 type control struct {
 	watchdog atomic.Int64 // the watchdog's PID, or 0
+	alias    alias        // the watchdog's executable
 
 	mu         sync.Mutex
 	group      int  // the command's process group, or 0 if the command is not running
@@ -47,7 +48,11 @@ func (*control) prepare() (group int, err error) { return 0, nil }
 func (*control) noteChild(childStatus) {}
 
 func (c *control) startWatchdog(argv, env []string) error {
-	pid, err := startSelf(argv, env, stdio, &syscall.SysProcAttr{Setpgid: true})
+	attr := &syscall.ProcAttr{Env: env, Files: stdio, Sys: &syscall.SysProcAttr{Setpgid: true}}
+	pid, err := syscall.ForkExec(c.alias.create(), argv, attr)
+	if err != nil { // the temporary directory is unusable, or mounted noexec
+		pid, err = startSelf(argv, env, stdio, attr.Sys)
+	}
 	c.watchdog.Store(int64(pid))
 	return err
 }
@@ -58,7 +63,10 @@ func (c *control) killWatchdog() {
 	}
 }
 
-func (c *control) watchdogExited() { c.watchdog.Store(0) }
+func (c *control) watchdogExited() {
+	c.watchdog.Store(0)
+	c.alias.remove()
+}
 
 // handleStops forwards Ctrl-Z, and lets this process use the terminal from the background.
 func (s *Supervisor) handleStops() {
@@ -67,6 +75,7 @@ func (s *Supervisor) handleStops() {
 }
 
 func (p *Process) commandBorn() {
+	p.alias.remove() // the watchdog has started the command's process from it
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.group = p.pid

@@ -60,7 +60,7 @@ func (*watchdog) members(limit time.Duration, readsThreads bool) (members []memb
 
 // runsWatchdog checks the name first, because reading the arguments of a process that is stuck in the kernel can block.
 func (p process) runsWatchdog() bool {
-	if p.name != "exe" { // see startSelf
+	if p.name != helperName {
 		return false
 	}
 	text, _ := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")

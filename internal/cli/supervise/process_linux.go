@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"strconv"
@@ -50,6 +51,24 @@ func readProcess(pid int) (p process, ok bool) {
 	p.zombie, p.stopped = state == "X" || state == "Z" && threads < 2, state == "T"
 	p.hasOneThread = threads == 1
 	return p, true
+}
+
+// handles reports whether a process catches or ignores a signal, or accepts it with signalfd or sigwait.
+// Both need the signal blocked, but the kernel unblocks it during sigwait.
+func handles(pid int, sig syscall.Signal) bool {
+	dir := "/proc/" + strconv.Itoa(pid)
+	status, _ := readProcFile(dir + "/status")
+	_, masks, _ := strings.Cut(string(status), "\nSigBlk:")
+	var blocked, ignored, caught uint64
+	_, _ = fmt.Sscanf(masks, "%x\nSigIgn:%x\nSigCgt:%x", &blocked, &ignored, &caught) // a process that has exited has none
+	if blocked&bit(syscall.SIGSEGV) != 0 {                                            // it blocks everything for a moment, as a shell does while it forks
+		blocked = 0
+	}
+	if (blocked|ignored|caught)&bit(sig) != 0 {
+		return true
+	}
+	waitsIn, _ := readProcFile(dir + "/wchan")
+	return bytes.Contains(waitsIn, []byte("sigtimedwait"))
 }
 
 // allProcesses returns the processes that this user can see.

@@ -69,6 +69,9 @@ type Command struct {
 	// Linger is how long descendants may keep running after the command has exited. They are killed
 	// sooner if only an eighth of the TTL is left.
 	Linger time.Duration
+	// SignalCommandOnly spares the descendants every signal except SIGKILL and those of job control, so that
+	// the command can stop them in its own order.
+	SignalCommandOnly bool
 	// MaxPause returns how long the command may be paused if the lease is not renewed, or 0 to terminate it
 	// instead. It is called whenever Left is sent to the watchdog, and may be nil.
 	MaxPause func() time.Duration

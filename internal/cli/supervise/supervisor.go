@@ -110,8 +110,7 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		p.deadline.remove()
 	}
 	p.pipes, err = startHelper(func(in, out int) error {
-		argv := []string{os.Args[0], watchdogCommand, strconv.Itoa(in), strconv.Itoa(out), strconv.Itoa(group), c.TTL.String(), c.Path}
-		return p.startWatchdog(append(argv, c.Args...), env)
+		return p.startWatchdog([]string{helperName, watchdogCommand}, append(env, fmt.Sprintf("%s=%d %d", pipesVariable, in, out)))
 	})
 	if err != nil {
 		p.watchdogExited()
@@ -119,6 +118,8 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		return nil, &StartError{c.Path, err}
 	}
 	s.handleStops()
+	start := launch{group: group, ttl: c.TTL, signalsCommandOnly: c.SignalCommandOnly, words: append([]string{c.Path}, c.Args...)}
+	_, _ = p.pipes.to.Write(start.encode()) // it fails only if the watchdog has died, which listen reports
 	p.sendDeadline()
 	go p.forwardRenewals()
 	go p.listen()
@@ -159,8 +160,7 @@ func (p *Process) sendDeadline() {
 	p.deadline.write(left)
 }
 
-// Signal sends a signal to the command and those of its descendants that are in
-// its process group.
+// Signal sends a signal to the command, and to the descendants in its process group that it is meant for; see audience.
 func (p *Process) Signal(sig syscall.Signal) { p.send("signal %d\n", int64(sig)) }
 
 // Kill immediately kills the command and all its descendants. If the watchdog does not act, for
@@ -197,7 +197,8 @@ func (p *Process) emit(e Event) {
 	}
 }
 
-// Done is closed when Wait no longer blocks.
+// Done is closed when Wait no longer blocks. If a signal to the whole group has ended the command,
+// Supervisor.Signals has that signal by then.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Wait returns once the command and all its descendants are dead, except those in Result.Left.
@@ -264,6 +265,7 @@ func (p *Process) listen() {
 	}
 	p.deadline.remove()
 	p.restoreTerminal()
+	awaitDelivery()
 }
 
 // killDescendants does the watchdog's cleanup in this process, and returns the survivors.

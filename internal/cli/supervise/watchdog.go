@@ -3,6 +3,7 @@
 package supervise
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -18,9 +19,9 @@ import (
 
 // watchdog is the state of the watchdog process. Only one goroutine uses it.
 //
-// The watchdog and the supervisor exchange lines over two pipes. The supervisor sends "deadline NS"
-// (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The watchdog sends "stopped SIGNAL",
-// "paused", "resumed", "untraced QUOTED", "unpausable QUOTED", "pause-failed N", "leftovers QUOTED",
+// The watchdog and the supervisor exchange lines over two pipes. After a launch, the supervisor sends
+// "deadline NS" (see bootNow), "max-pause NS", "begin LINGER", "signal N" and "kill 0". The watchdog sends
+// "stopped SIGNAL", "paused", "resumed", "untraced QUOTED", "unpausable QUOTED", "pause-failed N", "leftovers QUOTED",
 // "slow PROCESS", "left PROCESS" and finally "exit CODE SIGNAL ASKED KILLED".
 // The command's process sends "born PID" once it has joined its group, and then waits for "begin".
 // It sends "error ERRNO" if the command cannot run.
@@ -35,6 +36,8 @@ type watchdog struct {
 	supervisorGone bool   // the supervisor is gone
 	to             *os.File
 	group          int // the command's process group
+
+	signalsCommandOnly bool // see Command.SignalCommandOnly
 
 	pid       int
 	begin     int // a socket: writing starts the command, and EOF shows that it has started
@@ -54,20 +57,12 @@ type watchdog struct {
 	reportedUntraced bool
 }
 
-// watchdogMain runs the watchdog process. The arguments are the input and output descriptors, the
-// command's process group or 0 for a new one, the TTL, the program's path and its arguments.
-func watchdogMain(args []string) int {
+// watchdogMain runs the watchdog process.
+func watchdogMain() int {
 	// The command's parent-death signal is tied to the thread that starts it, so that thread
 	// must live as long as the process.
 	runtime.LockOSThread()
-	if len(args) < 6 {
-		return 2
-	}
-	var in, out, group int
-	if n, _ := fmt.Sscan(strings.Join(args[:3], " "), &in, &out, &group); n != 3 {
-		return 2
-	}
-	ttl, err := time.ParseDuration(args[3])
+	in, out, err := takePipes()
 	if err != nil {
 		return 2
 	}
@@ -80,11 +75,16 @@ func watchdogMain(args []string) int {
 	if err := adoptOrphans(); err != nil {
 		return 1
 	}
-	w := &watchdog{ttl: ttl, from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor"), group: group}
+	w := &watchdog{from: pipe(in), to: os.NewFile(uintptr(out), "to the supervisor")}
 	w.enclosing = make(chan os.Signal, 16)
 	notifyEnclosing(w.enclosing)
 	unix.Write(out, []byte(ready))
-	// Read only the first line here.
+	l, err := readLaunch(w.from)
+	if err != nil {
+		return 1
+	}
+	w.ttl, w.signalsCommandOnly = l.ttl, l.signalsCommandOnly
+	// Read only the first deadline here.
 	if _, err := fmt.Fscanf(w.from, "deadline %d\n", (*int64)(&w.deadline)); err != nil {
 		return 1 // the supervisor died before the command started
 	}
@@ -93,18 +93,15 @@ func watchdogMain(args []string) int {
 		return 1
 	}
 	syscall.CloseOnExec(begin[1])
-	own := []string{os.Args[0], beginCommand, strconv.Itoa(begin[0]), args[1], args[2]}
-	w.pid, err = startSelf(append(own, args[4:]...), os.Environ(), stdio, commandAttr())
+	own := []string{helperName, beginCommand, strconv.Itoa(begin[0]), strconv.Itoa(out), strconv.Itoa(l.group)}
+	w.pid, err = startSelf(append(own, l.words...), os.Environ(), stdio, commandAttr())
 	if err != nil {
 		w.send("error %d\n", errno(err))
 		return 0
 	}
 	syscall.CloseOnExec(out)
 	unix.Close(begin[0])
-	w.begin = begin[1]
-	if group == 0 {
-		w.group = w.pid
-	}
+	w.begin, w.group = begin[1], cmp.Or(l.group, w.pid)
 	w.watch(exits)
 	os.Remove(os.Getenv(DeadlineFile)) // the supervisor may be dead
 	return 0
@@ -262,7 +259,7 @@ func (w *watchdog) perform(step action) {
 	}
 }
 
-// sendTerm asks the command and its descendants to exit, once. family lists them if the caller has just done so, and is otherwise nil.
+// sendTerm asks the command to exit, once. family lists all descendants if the caller has just done so, and is otherwise nil.
 func (w *watchdog) sendTerm(family []process) {
 	if !w.sentTerm {
 		w.sentTerm = true

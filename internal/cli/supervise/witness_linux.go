@@ -28,7 +28,7 @@ func init() {
 // received since its last response, one byte each, followed by a zero byte. It exits when the
 // supervisor does.
 func witnessMain() int {
-	received, barrier := make(chan os.Signal, 64), make(chan os.Signal, 1)
+	received := make(chan os.Signal, 64)
 	signal.Notify(received, catchable()...)
 	ignoreStops()
 	name := []byte(witnessName + "\x00")
@@ -39,8 +39,7 @@ func witnessMain() int {
 			return 0
 		}
 		awaitHandlers()
-		signal.Notify(barrier, syscall.SIGTERM)
-		signal.Stop(barrier) // waits until the runtime has delivered every signal that it has caught
+		awaitDelivery()
 		for response = nil; len(received) > 0; {
 			response = append(response, byte((<-received).(syscall.Signal)))
 		}
@@ -81,8 +80,6 @@ type witness struct {
 	mu sync.Mutex
 	helperPipes
 }
-
-func bit(sig syscall.Signal) uint64 { return 1 << (sig - 1) }
 
 // start starts the process. The caller holds mu.
 func (w *witness) start() (err error) {

@@ -30,14 +30,20 @@ func runInOwnGroup(s *process.Server, name, first string, around ...string) (cmd
 	s.T.Helper()
 	cmd = s.UntimedCommand(append(around, "run", name, "--ttl", "1h", "--", "sh", "-c", first+"while :; do sleep 0.02; done")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	return cmd, startWithLines(s.T, cmd)
+}
+
+// startWithLines starts a command, and returns a scanner for its standard output.
+func startWithLines(t testing.TB, cmd *exec.Cmd) *bufio.Scanner {
+	t.Helper()
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
 	if err != nil {
-		s.T.Fatal(err)
+		t.Fatal(err)
 	}
-	return cmd, bufio.NewScanner(out)
+	return bufio.NewScanner(out)
 }
 
 // expectOneSIGINT checks that echoSignals reports exactly one SIGINT. Signals sent to distlock
