@@ -61,6 +61,7 @@ var requiredLevels = map[string]levelRequirement{
 	"ForceReleaseRequest.reason":   {}, // the break matters more than its reason
 	"RevokeRequest.own":            {}, // the server may audit the revocation as forced
 	"RevokeRequest.reason":         {}, // the revocation matters more than its reason
+	"RevokeRequest.postpone":       {}, // the locks are freed at once
 	"ExpectationsRequest":          {}, // UNIMPLEMENTED
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED

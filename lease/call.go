@@ -49,6 +49,7 @@ type callExtras struct {
 	group  *callGroup    // the operation that this command is part of
 	ends   *call         // the timed-out call whose wait this command ends
 	undoes *call         // the call that this command undoes, because its caller left
+	frees  []ID          // the ending leases that this command frees
 	renews *confirmation // the renewal whose marks this command clears
 }
 
@@ -186,6 +187,12 @@ func (c *call) committed(l *loop, r *machine.Result, serving bool) {
 		l.waitEnded(c, r)
 	case c.extras().renews != nil:
 		l.marksCleared(c, serving)
+	case c.extras().frees != nil:
+		if serving {
+			l.stepCommitted(c.extra.frees)
+		}
+	case r.Freeing && serving:
+		l.delayReply(c, r)
 	case c.left && !c.undone:
 		c.fail(l, context.Canceled)
 	case r.Refusal != nil:

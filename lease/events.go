@@ -63,6 +63,7 @@ func (l *loop) leaseEnded(e *Event, now time.Duration) {
 		delete(l.marks.leases, e.Lease)
 	}
 	delete(l.expiry.lossy, e.Lease)
+	l.scheduleFreeing(e.Lease, e.Remains)
 	if e.Cause != machine.EndReleased {
 		l.m.observer.Lost(false, e.Cause.String())
 	}

@@ -58,6 +58,9 @@ func (l *loop) changeLeadership(change Leadership) {
 				l.wheel.arm(t)
 			}
 		}
+		for id, remains := range s.EachEnding {
+			l.scheduleFreeing(id, remains)
+		}
 		for name, d := range s.EachDelay {
 			l.armDelay(name, d, now)
 		}
@@ -95,6 +98,7 @@ func (l *loop) changeLeadership(change Leadership) {
 
 // failAll fails every waiting call with err. Queue positions are kept.
 func (l *loop) failAll(err error) {
+	l.sendDelayedReplies()
 	for _, c := range l.batches.pending {
 		c.countPending(-1)
 		l.reserved.sub(c.reserved)

@@ -31,6 +31,7 @@ type loop struct {
 	wheel     *wheel
 	leases    map[ID]*timer // a suspended lease has the deadline never, and is not in the wheel
 	expiry    expiry
+	freeing   freeing
 	recalls   recalls
 	limits    holdLimits
 	marks     marks
@@ -60,6 +61,7 @@ func (l *loop) reset() {
 	l.wheel = newWheel()
 	l.leases = make(map[ID]*timer)
 	l.expiry = newExpiry()
+	l.freeing = newFreeing()
 	l.recalls = newRecalls()
 	l.limits = newHoldLimits()
 	l.marks = marks{leases: make(map[ID]bool), pause: timer{kind: timerPause}, inFlight: l.marks.inFlight}
@@ -153,6 +155,8 @@ func (l *loop) fire(t *timer) {
 		l.recordGrace()
 	case timerAnnotate:
 		l.logRejections()
+	case timerPostponed:
+		l.freeIfEnding(ID(t.id))
 	case timerPause: // propose continues with the rest
 	}
 }

@@ -107,6 +107,9 @@ func (l *loop) proposeBatch() bool {
 		f.add(&call{cmd: &machine.ExpireLeases{Leases: expired, Term: l.term}})
 		f.mass, b.others = len(expired) == maxExpiries, false
 	}
+	if c := l.freeCommand(); c != nil {
+		f.add(c)
+	}
 	l.addWaitEnds(f)
 	b.addPending(f)
 	if len(f.calls) == 0 {

@@ -54,6 +54,7 @@ const (
 	timerForget
 	timerGrace
 	timerAnnotate
+	timerPostponed
 	timerPause
 )
 

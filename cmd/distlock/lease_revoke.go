@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,15 +19,11 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/internal/cli/bulk"
 	"github.com/distlock/distlock/internal/featurelevel"
-	"github.com/distlock/distlock/proto/reason"
 )
 
 const (
-	// maxRevoking limits the revocations in flight. It fills the log's batches, and other clients'
-	// commands wait behind no more than this many.
-	maxRevoking = 512
-
 	maxReason        = 512 // bytes
 	previewRows      = 10
 	progressInterval = 2 * time.Second
@@ -104,11 +99,12 @@ func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []s
 	if err := f.confirm(ctx, found); err != nil {
 		return err
 	}
-	b := &bulkRevocation{c: c, request: f.bulkRequest(), timeout: f.timeout}
-	stopProgress := b.showProgress(found.leases)
-	err = b.run(ctx, &f.filter, found.lastID)
+	b := &bulk.Revocation{Client: c, Request: f.bulkRequest(), Timeout: f.timeout}
+	stopProgress := showProgress(b, found.leases)
+	// List the leases again, because the preview's IDs belong to other leases if the cluster has been replaced during the prompt.
+	err = b.Run(ctx, f.filter.leases(ctx, c), found.lastID)
 	stopProgress()
-	count := fmt.Sprintf("%d of %s", b.revoked.Load(), output.Pluralize(found.leases, "lease"))
+	count := fmt.Sprintf("%d of %s", b.Revoked.Load(), output.Pluralize(found.leases, "lease"))
 	if err != nil {
 		cmdline.Notify("stopped after revoking at least %s; run the command again to revoke the rest", count)
 		return err
@@ -119,7 +115,7 @@ func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []s
 	}
 	f.reportNewLeases(ctx, c, found.lastID)
 	f.reportClosedLocks(ctx, c, found.held)
-	if n := int(b.denied.Load()); n > 0 {
+	if n := int(b.Denied.Load()); n > 0 {
 		return fmt.Errorf("not allowed to revoke %s: that needs the verb force on all locks of a lease; see 'distlock whoami'", output.Pluralize(n, "lease"))
 	}
 	return nil
@@ -253,67 +249,8 @@ func (s leaseSurvey) print(w io.Writer) {
 	output.ShowMore(w, len(s.groups)-len(rows), "owners")
 }
 
-// bulkRevocation revokes many leases concurrently.
-type bulkRevocation struct {
-	c               *client.Client
-	request         client.RevokeRequest
-	timeout         time.Duration // for retries at an overloaded server
-	revoked, denied atomic.Int64
-}
-
-// run revokes the matching leases up to lastID. It lists them again instead of keeping the preview's IDs,
-// because those belong to other leases if the cluster has been replaced during the prompt.
-func (b *bulkRevocation) run(ctx context.Context, filter *leaseFilter, lastID uint64) error {
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	ids := make(chan uint64, maxRevoking) // keeps the workers busy while the next page is fetched
-	var workers sync.WaitGroup
-	for range maxRevoking {
-		workers.Go(func() {
-			for id := range ids {
-				if err := b.revoke(ctx, id); err != nil {
-					stop(err)
-				}
-			}
-		})
-	}
-	for l, err := range filter.leases(ctx, b.c) {
-		if err != nil {
-			stop(err)
-		}
-		if ctx.Err() != nil || l.ID > lastID {
-			break
-		}
-		ids <- l.ID
-	}
-	close(ids)
-	workers.Wait()
-	return context.Cause(ctx)
-}
-
-// revoke revokes one lease. It returns only errors that must stop the whole run.
-func (b *bulkRevocation) revoke(ctx context.Context, id uint64) error {
-	for began := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		err := b.c.Admin().RevokeLease(ctx, id, b.request)
-		e, _ := errors.AsType[*client.Error](err)
-		switch {
-		case err == nil:
-			b.revoked.Add(1)
-		case errors.Is(err, client.ErrDenied):
-			b.denied.Add(1)
-		case errors.Is(err, client.ErrLeaseGone) && e.Reason != reason.OtherCluster: // it has ended by itself
-		case errors.Is(err, client.ErrExhausted) && time.Since(began) < b.timeout:
-			continue
-		default:
-			return err
-		}
-		return nil
-	}
-	return ctx.Err()
-}
-
 // showProgress reports the count until stop is called: in the status line, or else as notices.
-func (b *bulkRevocation) showProgress(total int) (stop func()) {
+func showProgress(b *bulk.Revocation, total int) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var updates sync.WaitGroup
 	updates.Go(func() {
@@ -323,7 +260,7 @@ func (b *bulkRevocation) showProgress(total int) (stop func()) {
 				return
 			case <-time.After(progressInterval):
 			}
-			if text := fmt.Sprintf("revoking: %d of %d leases", b.revoked.Load(), total); output.CanShowStatus() {
+			if text := fmt.Sprintf("revoking: %d of %d leases", b.Revoked.Load(), total); output.CanShowStatus() {
 				output.ShowStatus(ctx, text)
 			} else {
 				cmdline.Notify("%s", text)

@@ -343,6 +343,8 @@ func (m *state) liveTokens(name string) (highest, lowest fence.Token) {
 	switch k := m.lock(name); {
 	case k == nil || k.holders == 0:
 		return 0, 0
+	case k.sole != nil && m.isEnding(k.sole.lease):
+		return 0, 0
 	case k.sole != nil:
 		return k.sole.token, k.sole.token
 	}

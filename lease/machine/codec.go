@@ -60,6 +60,8 @@ const (
 	kindOutcome           // an outcome, which precedes its Release or HandOver
 	kindAnnotation
 	kindLockCap // Caps.Locks, which precedes its caller
+	kindRevokeLeasePostponed
+	kindFreeLeases
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -75,14 +77,17 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 }
 
 func (e *encoder) revokeLease(c *RevokeLease) {
-	if c.Reason == "" {
-		e.byte(kindRevokeLease)
-	} else {
+	switch {
+	case c.Postpone:
+		e.byte(kindRevokeLeasePostponed)
+	case c.Reason != "":
 		e.byte(kindRevokeLeaseReason)
+	default:
+		e.byte(kindRevokeLease)
 	}
 	e.uint(uint64(c.Lease))
 	e.string(c.By)
-	if c.Reason != "" {
+	if c.Postpone || c.Reason != "" {
 		e.string(c.Reason)
 	}
 }
@@ -203,6 +208,9 @@ func (e *encoder) command(c Command) {
 	case *ExpireLeases:
 		e.byte(kindExpireLeases)
 		e.uint(c.Term)
+		encodeIDs(e, c.Leases)
+	case *FreeLeases:
+		e.byte(kindFreeLeases)
 		encodeIDs(e, c.Leases)
 	case *Mark:
 		if len(c.Holds) > 0 {
@@ -384,6 +392,10 @@ func (d *decoder) commandBody(kind byte) Command {
 		return &GrantLease{Request: RequestID(d.uint()), TTL: Duration(d.int()), Owner: d.string(), Metadata: d.metadata()}
 	case kindRevokeLease:
 		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string()}
+	case kindRevokeLeasePostponed:
+		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string(), Reason: d.string(), Postpone: true}
+	case kindFreeLeases:
+		return &FreeLeases{Leases: decodeIDs[LeaseID](d)}
 	case kindRevokeLeaseReason:
 		c := &RevokeLease{Lease: LeaseID(d.uint()), By: d.string(), Reason: d.string()}
 		if c.Reason == "" {

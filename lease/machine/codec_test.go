@@ -22,7 +22,7 @@ var (
 // allCommands has one of each command, with every field set.
 var allCommands = []Command{
 	&GrantLease{Caller: someone, Request: 1, TTL: 2, Owner: "o", Metadata: []Meta{{"k", "v"}}},
-	&RevokeLease{Caller: someone, Lease: 1 << 60, By: "b", Reason: "r"},
+	&RevokeLease{Caller: someone, Lease: 1 << 60, By: "b", Reason: "r", Postpone: true}, &FreeLeases{Leases: []LeaseID{1, 1 << 52}},
 	&ExpireLeases{Leases: []LeaseID{1, 2, 1 << 52}, Term: 9},
 	&Acquire{
 		Caller: someone,

@@ -64,7 +64,14 @@ type RevokeLease struct {
 	Lease  LeaseID
 	By     string
 	Reason string
+	// Postpone leaves the lease's holds and queue positions in place, so that nothing is granted
+	// because of this command. A retry without it removes them, and so does FreeLeases. (Level 15.)
+	Postpone bool
 }
+
+// FreeLeases removes about StepLocks holds and waits of leases that have ended, in equal shares.
+// It skips leases that are live or have nothing left. (Level 15.)
+type FreeLeases struct{ Leases []LeaseID }
 
 // ExpireLeases ends leases that timed out on the leader of Term, skipping those that have
 // already ended. It is a no-op when applied in another term, because a newer leader then owns
@@ -299,6 +306,7 @@ type Annotation struct{ Data string }
 // The manager's own commands have no caller.
 
 func (*ExpireLeases) caller() *Caller { return nil }
+func (*FreeLeases) caller() *Caller   { return nil }
 func (*Mark) caller() *Caller         { return nil }
 func (*Clear) caller() *Caller        { return nil }
 func (*EndRecall) caller() *Caller    { return nil }

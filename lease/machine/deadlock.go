@@ -46,12 +46,13 @@ func actorKey(principal, actor string) string {
 	return principal + "\x00" + actor
 }
 
-// actorOf returns the key of an acquisition's actor.
+// actorOf returns the key of an acquisition's actor. The acquisitions of an ending lease have none,
+// because they end whatever their actor does.
 func (m *state) actorOf(a *acquisition) string {
-	if a.actor == "" {
+	if a.actor == "" || m.isEnding(a.lease) {
 		return ""
 	}
-	return actorKey(m.lease(a.lease).principal(), a.actor)
+	return actorKey(m.leaseOf(a).principal(), a.actor)
 }
 
 // requestActor returns the key of a request's actor.
@@ -201,7 +202,8 @@ func (m *state) eachBlocker(name string, before uint64, fn func(*acquisition) bo
 func (s *search) visitActor(actor string, fn func(*acquisition) bool) {
 	s.actors[actor] = true
 	for a := range entries(s.m.actors, actor) {
-		if s.left--; s.left < 0 || !fn(a) {
+		s.left--
+		if s.left < 0 || (!s.m.isEnding(a.lease) && !fn(a)) {
 			return
 		}
 	}

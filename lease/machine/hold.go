@@ -73,7 +73,7 @@ func (m *Machine) recall(c *Recall) Result {
 		return Result{Refusal: r}
 	}
 	for _, a := range list {
-		m.broke = m.broke || m.createdByOther(m.lease(a.lease)) // for the audit log: the hold will end either way
+		m.broke = m.broke || m.createdByOther(m.leaseOf(a)) // for the audit log: the hold will end either way
 		n := m.note(a.token)
 		r := &Recalled{ID: m.revision + 1, Within: c.Within, By: c.By, ByPrincipal: m.by.Principal, Reason: c.Reason, To: c.To}
 		if n.recall != nil { // the time only shrinks, so an existing mark stays valid
@@ -83,7 +83,7 @@ func (m *Machine) recall(c *Recall) Result {
 		n.lease, n.recall = a.lease, r
 		m.bytes += n.bytes()
 		m.notes.Set(a.token, n)
-		e := m.emitAcquisition(EventRecalled, m.lease(a.lease), a)
+		e := m.emitAcquisition(EventRecalled, m.leaseOf(a), a)
 		e.By, e.ByPrincipal, e.Recall = c.By, m.by.Principal, r
 	}
 	return Result{}
@@ -107,7 +107,7 @@ func (m *state) EachRecall(fn func(id LeaseID, own bool, ttl Duration, token fen
 		if n.recall == nil {
 			return true
 		}
-		l := m.lease(n.lease)
+		l := m.leaseRecord(n.lease)
 		return fn(l.id, l.implicit(), l.ttl(), token, n.recall)
 	})
 }
@@ -140,7 +140,7 @@ func (m *Machine) handOver(c *HandOver) Result {
 	if a == nil || c.Request != 0 && c.Lease == 0 {
 		return m.release(&c.Release) // a retry of a completed handover, or a refusal
 	}
-	l := m.lease(a.lease)
+	l := m.leaseOf(a)
 	if m.foreign(l) || m.createdByOther(l) { // this would break the hold, which may start a lock-delay
 		return refuse(Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: c.Name, Token: c.Token})
 	}

@@ -14,7 +14,7 @@ func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
 	}
 	m.by = m.level.CallerOf(cmd)
 	defer func() { m.by = &noCaller }()
-	ends := func(a *acquisition) bool { return a != nil && m.mayEnd(m.lease(a.lease), a.names()) }
+	ends := func(a *acquisition) bool { return a != nil && m.mayEnd(m.leaseOf(a), a.names()) }
 	switch c := cmd.(type) {
 	case *Abandon:
 		if len(m.closedBy(c)) > 0 {
@@ -24,7 +24,9 @@ func (m *Machine) Idle(cmd Command, cannotAcquire bool) (r Result, idle bool) {
 	case *AbandonAll:
 		return m.idleAbandon(c.Lease, c.Requests, c.EndLease, cannotAcquire)
 	case *RevokeLease:
-		if l := m.lease(c.Lease); l == nil || !m.mayEndLease(l) {
+		l := m.lease(c.Lease)
+		endsLease := l != nil && m.mayEndLease(l)
+		if !endsLease && !m.resumesEnd(c) {
 			return m.revokeLease(c), true
 		}
 	case *Release:

@@ -52,19 +52,36 @@ func (m *Machine) makeLease(l *lease) {
 func (m *Machine) revokeLease(c *RevokeLease) Result {
 	l := m.lease(c.Lease)
 	if l == nil {
-		if end := m.memory.lease(c.Lease); end != nil && end.cause == EndRevoked && m.mayLearnEnd(end) {
-			return Result{Lease: c.Lease}
-		}
-		return Result{Refusal: m.LeaseGone(c.Lease)}
+		return m.revokeAgain(c)
 	}
 	if !m.mayEndLease(l) {
 		return notOwner(l, "")
 	}
 	m.broke = m.createdByOther(l) || unclaimed(l.principal())
 	m.breakReason = c.Reason
-	m.endLease(l, EndRevoked, c.By)
+	if c.Postpone && m.hasAcquisitions(l) {
+		m.beginEnd(l, EndRevoked, c.By, Postponed)
+	} else {
+		m.endLease(l, EndRevoked, c.By)
+	}
 	m.settle()
-	return Result{Lease: c.Lease}
+	r := Result{Lease: c.Lease, Freeing: m.isFreeing(c.Lease)}
+	if m.broke && m.isEnding(c.Lease) { // no event names them yet
+		r.BrokenLocks = m.firstNames(l, StepLocks)
+	}
+	return r
+}
+
+// revokeAgain handles the revocation of a lease that is not live.
+func (m *Machine) revokeAgain(c *RevokeLease) Result {
+	if end := m.endOfLease(c.Lease); end == nil || end.cause != EndRevoked || !m.mayLearnEnd(end) {
+		return Result{Refusal: m.LeaseGone(c.Lease)}
+	}
+	if m.resumesEnd(c) {
+		m.budget -= m.free(c.Lease, m.allowance())
+		m.settle()
+	}
+	return Result{Lease: c.Lease, Freeing: m.isFreeing(c.Lease)}
 }
 
 func (m *Machine) expireLeases(c *ExpireLeases, term uint64) Result {
@@ -85,14 +102,23 @@ func (m *Machine) expireLeases(c *ExpireLeases, term uint64) Result {
 // LeaseGone returns the refusal for a lease that is not live, including how it ended if that
 // is remembered.
 func (m *Machine) LeaseGone(id LeaseID) *Refusal {
-	if end := m.memory.lease(id); end != nil {
+	if end := m.endOfLease(id); end != nil {
 		return &Refusal{Reason: ReasonLeaseEnded, Lease: id, Token: end.token, Ended: end.ended()}
 	}
 	return &Refusal{Reason: ReasonLeaseNotFound, Lease: id}
 }
 
-// endLease ends a lease with all its holds and waits. The caller must call settle.
+// endLease ends a lease with all its holds and waits. If there are too many for this batch, it leaves
+// them to FreeLeases. Its last event is the lease's end. The caller must call settle.
 func (m *Machine) endLease(l *lease, cause EndCause, by string) {
+	if m.level.endsInSteps() && !l.implicit() {
+		size := len(m.firstNames(l, m.allowance()+1))
+		if size > m.allowance() {
+			m.beginEnd(l, cause, by, Freeing)
+			return
+		}
+		m.budget -= size
+	}
 	for _, a := range m.acquisitionsOf(l) {
 		m.endAcquisition(l, a, cause, by)
 	}
@@ -108,19 +134,30 @@ func (m *Machine) endAcquisition(l *lease, a *acquisition, cause EndCause, by st
 	}
 }
 
-// dropLease removes a lease from the tables. Its acquisitions must have ended.
+// dropLease ends a lease whose acquisitions have ended.
 func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
+	m.removeLease(l)
+	end := m.closeLease(l, cause, by)
+	m.remember(&end)
+}
+
+// removeLease removes a lease's record. Its acquisitions must have ended.
+func (m *Machine) removeLease(l *lease) {
 	if m.level.recordsEndedTTLs() {
 		m.recordTTL(l.ttl())
 	}
 	m.leases.Delete(l.id)
-	m.unmark(l.id)
 	if !l.implicit() {
 		m.dropSpans(l.id, &session{spans: l.session.spans}, AnonymousRequest)
 	}
-	m.unindex(l)
 	m.countLease(l, -1)
 	m.addLeaseBytes(l, -1)
+}
+
+// closeLease reports the end of a lease, and returns its tombstone.
+func (m *Machine) closeLease(l *lease, cause EndCause, by string) tombstone {
+	m.unmark(l.id)
+	m.unindex(l)
 	m.setCause(m.emitLease(EventLeaseEnded, l), cause, by)
 	end := tombstone{revision: m.revision, lease: l.id, leaseEnd: true, cause: cause, parties: m.partiesOf(l, by), at: m.stamp}
 	if request := l.request(); request < AnonymousRequest {
@@ -129,7 +166,7 @@ func (m *Machine) dropLease(l *lease, cause EndCause, by string) {
 	if l.implicit() {
 		end.token, end.names = l.acq.token, l.acq.namesToKeep()
 	}
-	m.remember(&end)
+	return end
 }
 
 func (m *Machine) setSession(l *lease, s *session) *lease {

@@ -39,6 +39,7 @@ const (
 	LevelMinHolds      Level = featurelevel.MinHolds
 	LevelLastReleases  Level = featurelevel.LastReleases
 	LevelRevokeReasons Level = featurelevel.RevokeReasons
+	LevelSteppedEnds   Level = featurelevel.SteppedEnds
 	NewestLevel        Level = featurelevel.Newest
 )
 
@@ -61,7 +62,7 @@ func (l Level) Supports(c Command) bool {
 	case *ForceRelease:
 		return c.Reason == "" || l >= LevelBreakReasons
 	case *RevokeLease:
-		return c.Reason == "" || l >= LevelRevokeReasons
+		return l >= c.level()
 	case *Abandon:
 		return !c.Unused || l >= LevelUnused
 	case *AbandonAll, *EndWait:
@@ -78,6 +79,8 @@ func (l Level) Supports(c Command) bool {
 		return l >= LevelHoldLimits
 	case *Annotation:
 		return l >= LevelAnnotations
+	case *FreeLeases:
+		return l >= LevelSteppedEnds
 	}
 	return true
 }
@@ -91,6 +94,17 @@ func (c *Acquire) level() Level {
 		return LevelHoldLimits
 	case c.Permits > 1:
 		return LevelRecalls
+	}
+	return FirstLevel
+}
+
+// level returns the lowest level that supports the revocation.
+func (c *RevokeLease) level() Level {
+	switch {
+	case c.Postpone:
+		return LevelSteppedEnds
+	case c.Reason != "":
+		return LevelRevokeReasons
 	}
 	return FirstLevel
 }
@@ -124,6 +138,7 @@ func (l Level) laterTables() (list []snapshotTable) {
 		{LevelMarks, snapshotTable{(*state).writeMarks, (*Machine).readMarks}},
 		{LevelRecalls, snapshotTable{(*state).writeNotes, (*Machine).readNotes}},
 		{levelGrace, snapshotTable{(*state).writeGrace, (*Machine).readGrace}},
+		{LevelSteppedEnds, snapshotTable{(*state).writeEnding, (*Machine).readEnding}},
 	} {
 		if l >= t.since {
 			list = append(list, t.snapshotTable)
@@ -532,3 +547,7 @@ func (l Level) outcomeOfAbandon(c *Abandon) *WorkOutcome {
 // Commands ignore Caps.Locks (see CallerOf).
 
 func (l Level) recordsEndedTTLs() bool { return l >= levelEndedTTLs }
+
+// Level 15. Below it one command ends a lease with everything under it, however large it is.
+
+func (l Level) endsInSteps() bool { return l >= LevelSteppedEnds }

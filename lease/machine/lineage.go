@@ -38,7 +38,12 @@ func (m *Machine) NewHistory(above fence.Token, stamp int64) (fence.Token, error
 	m.minted, m.leaseIDs, m.revision = minted, ids, revision
 	for m.leases.Len() > 0 { // a copy of the tables, or all the events, would multiply the memory
 		_, l, _ := m.leases.Min()
-		m.endLease(l, EndRevoked, "restore")
+		m.budget = StepLocks
+		if m.isEnding(l.id) {
+			m.free(l.id, StepLocks)
+		} else {
+			m.endLease(l, EndRevoked, "restore")
+		}
 		clear(m.events)
 		m.events = m.events[:0]
 	}

@@ -57,6 +57,7 @@ type Machine struct {
 	broke          bool      // the command ended another principal's lease, hold or wait
 	enforcedRecall *Recalled // the recall that the command enforces
 	breakReason    string    // the reason for the break or revocation that the command makes
+	budget         int       // how many more locks the batch may free by ending large leases
 	events         []Event
 	dirty          []string // locks to settle once the command is done
 }
@@ -90,11 +91,12 @@ type state struct {
 	delays  *btree.BTreeG[delayEntry]     // lock-delays by lock name and ID
 	marks   *btree.Map[LeaseID, Duration] // remaining lease times; see Mark
 	notes   *btree.Map[fence.Token, note] // rarely used fields of holds
+	ending  *btree.Map[LeaseID, *ending]  // leases that have ended, but still have holds or waits
 	memory  memory
 	grace   grace
 }
 
-// lease is the record of a live lease. An implicit lease is created and ended with one
+// lease is the record of a live or ending lease. An implicit lease is created and ended with one
 // acquisition. An explicit lease is created by GrantLease and has a session.
 type lease struct {
 	id      LeaseID
@@ -381,6 +383,7 @@ func NewAt(base uint64, level Level) *Machine {
 			delays:  table(lessDelay),
 			marks:   &btree.Map[LeaseID, Duration]{},
 			notes:   &btree.Map[fence.Token, note]{},
+			ending:  &btree.Map[LeaseID, *ending]{},
 			memory:  newMemory(),
 			grace:   grace{freed: &btree.Map[string, struct{}]{}},
 		},
@@ -400,7 +403,7 @@ func (m *Machine) Copy() *View {
 	v.leases, v.acqs, v.locks = m.leases.IsoCopy(), m.acqs.IsoCopy(), m.locks.IsoCopy()
 	v.holders, v.queues, v.actors = m.holders.IsoCopy(), m.queues.IsoCopy(), m.actors.IsoCopy()
 	v.ended, v.delays, v.marks = m.ended.IsoCopy(), m.delays.IsoCopy(), m.marks.IsoCopy()
-	v.notes = m.notes.IsoCopy()
+	v.notes, v.ending = m.notes.IsoCopy(), m.ending.IsoCopy()
 	v.memory = m.memory.view()
 	v.grace.freed = m.grace.freed.IsoCopy()
 	return v
@@ -411,6 +414,7 @@ func (m *Machine) Copy() *View {
 func (m *Machine) Apply(b Batch) Outcome {
 	// Most commands are an acquisition or its release, with two events each.
 	m.stamp, m.events = b.Stamp, make([]Event, 0, 2*len(b.Commands))
+	m.budget = StepLocks
 	results := make([]Result, len(b.Commands))
 	for i, c := range b.Commands {
 		m.apply(c, b.Term, &results[i])
@@ -452,6 +456,8 @@ func (m *Machine) execute(c Command, term uint64) Result {
 		return m.revokeLease(c)
 	case *ExpireLeases:
 		return m.expireLeases(c, term)
+	case *FreeLeases:
+		return m.freeLeases(c)
 	case *Mark:
 		return m.recordMarks(c, term)
 	case *Clear:
@@ -552,21 +558,39 @@ func invalid(field string, id LeaseID) Result {
 	return refuse(Refusal{Reason: ReasonInvalid, Field: field, Lease: id})
 }
 
+// lease returns a live lease, or nil.
 func (m *state) lease(id LeaseID) *lease {
+	if m.isEnding(id) {
+		return nil
+	}
+	return m.leaseRecord(id)
+}
+
+// leaseRecord returns a lease that is live or ending, or nil.
+func (m *state) leaseRecord(id LeaseID) *lease {
 	l, _ := m.leases.Get(id)
 	return l
 }
 
-// acquisition returns the acquisition of a lease and request, or nil.
+// leaseOf returns the lease of a hold or a waiter. It may be ending.
+func (m *state) leaseOf(a *acquisition) *lease { return m.leaseRecord(a.lease) }
+
+// acquisition returns the acquisition of a live lease and a request, or nil.
 func (m *state) acquisition(id LeaseID, req RequestID) *acquisition {
-	if l := m.lease(id); l != nil && l.implicit() {
-		if l.acq.request == req {
-			return &l.acq
-		}
-		return nil
+	return m.acquisitionUnder(m.lease(id), req)
+}
+
+// acquisitionUnder returns a request's acquisition, or nil. l may be nil.
+func (m *state) acquisitionUnder(l *lease, req RequestID) *acquisition {
+	switch {
+	case l == nil:
+	case !l.implicit():
+		u, _ := m.acqs.Get(leaseEntry{lease: l.id, request: req})
+		return u.acq
+	case l.acq.request == req:
+		return &l.acq
 	}
-	u, _ := m.acqs.Get(leaseEntry{lease: id, request: req})
-	return u.acq
+	return nil
 }
 
 // insert adds an acquisition to the tables, by lease and request and by actor. An implicit
@@ -676,7 +700,7 @@ func (m *state) holder(name string, token fence.Token) *acquisition {
 	return p.acq
 }
 
-// hold returns the live hold with a token, or nil. The caller must supply its lease or one of
+// hold returns the hold with a token, or nil. Its lease may be ending. The caller must supply its lease or one of
 // its locks. If both are given, the lease must match.
 func (m *Machine) hold(id LeaseID, name string, token fence.Token) *acquisition {
 	if !m.implicit.has(token) {
@@ -685,7 +709,7 @@ func (m *Machine) hold(id LeaseID, name string, token fence.Token) *acquisition 
 	if id == 0 {
 		return m.holder(name, token)
 	}
-	if l := m.lease(id); l != nil && l.implicit() && l.acq.token == token {
+	if l := m.leaseRecord(id); l != nil && l.implicit() && l.acq.token == token {
 		return &l.acq
 	}
 	return nil

@@ -73,6 +73,6 @@ func (m *Machine) EachLimited(fn func(LimitedHold) bool) {
 		if n.left == 0 {
 			return true
 		}
-		return fn(LimitedHold{Lease: n.lease, Own: m.lease(n.lease).implicit(), Token: token, Left: n.left, Options: m.hold(n.lease, "", token).options})
+		return fn(LimitedHold{Lease: n.lease, Own: m.leaseRecord(n.lease).implicit(), Token: token, Left: n.left, Options: m.hold(n.lease, "", token).options})
 	})
 }

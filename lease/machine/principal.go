@@ -70,15 +70,6 @@ func (m *state) Owns(by *Caller, id LeaseID) bool {
 	return l == nil || l.usableBy(by)
 }
 
-// namesOf returns the locks that a lease holds or waits for.
-func (m *Machine) namesOf(l *lease) (names []string) {
-	m.eachOfLease(l, func(a *acquisition) bool {
-		names = append(names, a.names()...)
-		return true
-	})
-	return names
-}
-
 // unclaimed reports whether a principal is missing or anonymous. Any caller without Apart may
 // use an unclaimed lease.
 func unclaimed(principal string) bool { return principal == "" || principal == Anonymous }
@@ -123,7 +114,15 @@ func (m *Machine) mayEndRequest(l *lease, req RequestID) bool {
 // mayEndLease reports whether the caller may end a lease with everything under
 // it.
 func (m *Machine) mayEndLease(l *lease) bool {
-	return !m.foreign(l) || m.by.mayForce(m.namesOf(l))
+	if !m.foreign(l) || m.by.mayForce(nil) {
+		return true
+	}
+	isAllowed := false // a lease without locks needs force on every lock
+	m.eachOfLease(l, func(a *acquisition) bool {
+		isAllowed = m.by.mayForce(a.names())
+		return isAllowed
+	})
+	return isAllowed
 }
 
 // mayAbandon reports whether the caller may end requests under a lease, and with
@@ -166,7 +165,9 @@ func (m *Machine) unindex(l *lease) {
 		delete(m.requests, req)
 		return
 	}
-	delete(m.sameIDs, requestKey{principal: l.principal(), request: req})
+	if key := (requestKey{principal: l.principal(), request: req}); m.sameIDs[key] == l.id {
+		delete(m.sameIDs, key)
+	}
 }
 
 // leaseForRequest returns the live lease that a principal's request created. A request made

@@ -166,7 +166,7 @@ func (m *Machine) grantWaiter(a *acquisition) {
 // editAcquisition returns a mutable copy of an acquisition, along with its lease. An implicit
 // lease is copied too.
 func (m *Machine) editAcquisition(a *acquisition) (*lease, *acquisition) {
-	l := m.lease(a.lease)
+	l := m.leaseOf(a)
 	if l.implicit() {
 		fresh := *l
 		return &fresh, &fresh.acq
@@ -183,10 +183,10 @@ func (m *Machine) head(name string) *acquisition {
 	return firstFrom(m.queues, name, 0)
 }
 
-// grantable reports whether a waiter is at the head of all its queues and every lock admits
-// it.
+// grantable reports whether a waiter has a live lease, is at the head of all its queues, and
+// every lock admits it.
 func (m *Machine) grantable(a *acquisition) bool {
-	if m.minted >= maxTokens {
+	if m.minted >= maxTokens || m.isEnding(a.lease) {
 		return false
 	}
 	for _, name := range a.names() {

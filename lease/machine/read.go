@@ -65,15 +65,17 @@ func (m *state) describeLease(l *lease) Lease {
 	return out
 }
 
-// AscendLeases calls fn in order for the leases with an ID above after, until fn returns false.
+// AscendLeases calls fn in order for the live leases with an ID above after, until fn returns false.
 func (m *state) AscendLeases(after LeaseID, fn func(id LeaseID, owner, principal string) bool) {
-	m.leases.Ascend(after+1, func(id LeaseID, l *lease) bool { return fn(id, l.owner(), l.principal()) })
+	m.leases.Ascend(after+1, func(id LeaseID, l *lease) bool { return m.isEnding(id) || fn(id, l.owner(), l.principal()) })
 }
 
 // EachLease calls fn for every live lease in ID order, until fn returns false. lossy reports
 // whether the lease has any Losses.
 func (m *state) EachLease(fn func(id LeaseID, ttl Duration, lossy bool) bool) {
-	m.leases.Scan(func(_ LeaseID, l *lease) bool { return fn(l.id, l.ttl(), !l.implicit() && len(l.session.lost) > 0) })
+	m.leases.Scan(func(id LeaseID, l *lease) bool {
+		return m.isEnding(id) || fn(id, l.ttl(), !l.implicit() && len(l.session.lost) > 0)
+	})
 }
 
 // RequestGone returns the refusal for a request with an implicit lease that Find does not
@@ -90,7 +92,7 @@ func (m *Machine) RequestGone(principal string, req RequestID) *Refusal {
 func (m *state) EachWaiter(fn func(id LeaseID, own bool, request RequestID, principal string) bool) {
 	m.queues.Scan(func(p indexEntry) bool {
 		if a := p.acq; p.key == a.names()[0] {
-			l := m.lease(a.lease)
+			l := m.leaseOf(a)
 			return fn(a.lease, l.implicit(), a.request, l.principal())
 		}
 		return true
@@ -218,7 +220,7 @@ func (m *state) describeHolders(name string, k *lock, limit int) (list []Holder)
 }
 
 func (m *state) describeHolder(name string, a *acquisition) Holder {
-	l, n, i := m.lease(a.lease), m.note(a.token), slices.Index(a.names(), name)
+	l, n, i := m.leaseOf(a), m.note(a.token), slices.Index(a.names(), name)
 	return Holder{
 		Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
 		Token: a.token, Floor: a.floor(i), Mode: a.mode, Since: a.since,
@@ -234,7 +236,7 @@ func (m *state) describeWaiters(name string, limit int) (list []Waiter) {
 		if len(list) == limit {
 			break
 		}
-		l := m.lease(a.lease)
+		l := m.leaseOf(a)
 		list = append(list, Waiter{
 			Lease: a.lease, Owner: l.owner(), Principal: l.principal(), Request: a.request,
 			Mode: a.mode, Limit: a.limit, Permits: max(a.permits, 1), Since: a.since, Actor: a.actor, Metadata: a.metadata,
@@ -281,7 +283,7 @@ func (m *state) summarizeLock(name string, k *lock) Lock {
 func (m *state) EachParty(name string, fn func(Party) bool) {
 	more := true
 	yield := func(a *acquisition) bool {
-		l := m.lease(a.lease)
+		l := m.leaseOf(a)
 		more = fn(Party{
 			Lease: a.lease, Request: a.request, Token: a.token, Owner: l.owner(), Principal: l.principal(),
 			Mode: a.mode, Since: a.since, Position: a.position, HandedBy: m.note(a.token).handedBy,
@@ -306,8 +308,9 @@ func (m *state) AllParties(fn func(name string, p Party) bool) {
 }
 
 // IsActive reports whether a request holds its locks under token or, if token is 0, waits for them.
+// Its lease may be ending.
 func (m *state) IsActive(id LeaseID, req RequestID, token fence.Token) bool {
-	a := m.acquisition(id, req)
+	a := m.acquisitionUnder(m.leaseRecord(id), req)
 	return a != nil && a.token == token
 }
 
@@ -360,7 +363,8 @@ func (m *state) AscendAwaited(from string, fn func(name string) bool) {
 // holds it, and the last token granted, if known.
 func (m *state) Live(name string, token fence.Token) (highest, lowest fence.Token, live bool, last fence.Token) {
 	highest, lowest = m.liveTokens(name)
-	return highest, lowest, m.holder(name, token) != nil, m.lastOn(name)
+	a := m.holder(name, token)
+	return highest, lowest, a != nil && !m.isEnding(a.lease), m.lastOn(name)
 }
 
 // String names the mode.

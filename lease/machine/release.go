@@ -21,6 +21,7 @@ func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Resul
 			break
 		}
 	}
+	result := Result{Refusal: refusal}
 	if l := m.lease(id); l != nil && endLease && refusal == nil {
 		cause := EndReleased
 		if m.createdByOther(l) {
@@ -28,9 +29,12 @@ func (m *Machine) abandon(id LeaseID, requests []RequestID, endLease bool) Resul
 		}
 		m.endLease(l, cause, "")
 		m.events[len(m.events)-1].Elsewhere = m.foreign(l)
+		if m.isFreeing(id) {
+			result = Result{Lease: id, Freeing: true}
+		}
 	}
 	m.settle()
-	return Result{Refusal: refusal}
+	return result
 }
 
 // endRequest ends a request in any state. The caller must check ownership first and call
@@ -169,7 +173,7 @@ func (m *Machine) releaseEnded(c *Release, l *lease) Result {
 			}
 		}
 	}
-	if p := m.memory.token(c.Token); p != nil && (c.Lease == 0 || p.lease == c.Lease) && p.involves(c.Name) {
+	if p := m.endOfHold(c); p != nil && (c.Lease == 0 || p.lease == c.Lease) && p.involves(c.Name) {
 		switch {
 		case !m.mayLearnEnd(p):
 			return Result{Refusal: m.notHeld(c, nil)}
@@ -180,7 +184,7 @@ func (m *Machine) releaseEnded(c *Release, l *lease) Result {
 	}
 	switch {
 	case l == nil:
-		if p := m.memory.lease(c.Lease); p != nil && m.mayLearnEnd(p) {
+		if p := m.endOfLease(c.Lease); p != nil && m.mayLearnEnd(p) {
 			return Result{Refusal: m.notHeld(c, p.ended())}
 		}
 	case c.Request != 0 && !l.implicit() && !m.isHeld(c.Token) && m.memory.token(c.Token) == nil && uint64(c.Token) <= m.minted &&
@@ -209,7 +213,7 @@ func (p *tombstone) involves(name string) bool {
 // findHold returns the live hold that a release refers to, or nil.
 func (m *Machine) findHold(c *Release) *acquisition {
 	a := m.hold(c.Lease, c.Name, c.Token)
-	if a == nil || c.Lease != 0 && c.Lease != a.lease || c.Name != "" && !slices.Contains(a.names(), c.Name) ||
+	if a == nil || m.isEnding(a.lease) || c.Lease != 0 && c.Lease != a.lease || c.Name != "" && !slices.Contains(a.names(), c.Name) ||
 		c.Request != 0 && c.Request != a.request {
 		return nil
 	}
@@ -220,7 +224,7 @@ func (m *Machine) findHold(c *Release) *acquisition {
 // hold, the lease that c names. Either result may be nil.
 func (m *Machine) findHoldAndLease(c *Release) (*acquisition, *lease) {
 	if a := m.findHold(c); a != nil {
-		return a, m.lease(a.lease)
+		return a, m.leaseOf(a)
 	}
 	return nil, m.lease(c.Lease)
 }
@@ -308,7 +312,7 @@ func (m *state) holdersOf(name string) (list []*acquisition) {
 // each hold, because a hold ends as a whole.
 func (m *Machine) checkBreak(list []*acquisition, name string) *Refusal {
 	for _, a := range list {
-		if l := m.lease(a.lease); !m.mayEnd(l, a.names()) {
+		if l := m.leaseOf(a); !m.mayEnd(l, a.names()) {
 			return &Refusal{Reason: ReasonNotOwner, Lease: l.id, Name: name, Field: "force"}
 		}
 	}
@@ -318,8 +322,12 @@ func (m *Machine) checkBreak(list []*acquisition, name string) *Refusal {
 // breakHolds forcibly ends holds. All of them end before any waiter is granted.
 func (m *Machine) breakHolds(list []*acquisition, cause EndCause, by string) {
 	for _, a := range list {
-		l := m.lease(a.lease)
+		l := m.leaseOf(a)
 		m.broke = true // even if the caller owns the lease
+		if m.isEnding(l.id) {
+			m.freeAll(l, []*acquisition{a})
+			continue
+		}
 		m.endHold(l, a, cause, by)
 		m.recordEnd(l, a, cause, by, true)
 	}
@@ -373,7 +381,7 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 	if a == nil {
 		return Result{} // already expired or released; the original Python tool succeeds too
 	}
-	l := m.lease(a.lease)
+	l := m.leaseOf(a)
 	if !m.mayEnd(l, a.names()) {
 		return notOwner(l, c.Name)
 	}
@@ -381,10 +389,10 @@ func (m *Machine) releaseClock(c *ReleaseClock) Result {
 	return Result{}
 }
 
-// holdAt returns the hold on a declared lock that was granted with clock, or nil.
+// holdAt returns the live hold on a declared lock that was granted with clock, or nil.
 func (m *Machine) holdAt(lock string, clock uint64) *acquisition {
 	for _, a := range m.holdersOf(lock) {
-		if a.clock(slices.Index(a.names(), lock)) == clock {
+		if a.clock(slices.Index(a.names(), lock)) == clock && !m.isEnding(a.lease) {
 			return a
 		}
 	}

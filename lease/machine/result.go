@@ -26,6 +26,9 @@ type Result struct {
 	Waiting bool
 	// Ending is true if an Acquire retried a hold that is recalled or has a maximum hold time.
 	Ending bool
+	// Freeing is true if Lease, which the command revoked or closed, has holds or waits left, and
+	// FreeLeases should remove them now.
+	Freeing bool
 	// Broke is true if the command ended another principal's lease, hold or wait.
 	Broke bool
 	// BrokenLocks lists the locks of the holds and waits that the command ended or recalled.
@@ -331,6 +334,7 @@ type Event struct {
 	// token alone or by another principal, or a lease was ended by another principal. For an
 	// implicit lease, it is set on the EventLeaseEnded.
 	Elsewhere bool
+	Remains   Remains // EventLeaseEnded
 	Lease     LeaseID
 	Request   RequestID
 	Owner     string

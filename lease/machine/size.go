@@ -49,7 +49,7 @@ func metadataBytes(list []Meta) (n int) {
 func (m *state) totalBytes() int {
 	entries := m.holders.Len() + m.queues.Len() + m.actors.Len() + m.ended.Len()
 	return m.bytes + m.memory.young.bytes + m.memory.old.bytes +
-		m.locks.Len()*lockBytes + m.acqs.Len()*acquisitionBytes + m.notes.Len()*noteBytes + entries*entryBytes
+		m.locks.Len()*lockBytes + m.acqs.Len()*acquisitionBytes + (m.notes.Len()+m.ending.Len())*noteBytes + entries*entryBytes
 }
 
 // addLeaseBytes counts a new (1) or ended (-1) lease. Leases share their terms, which count once.

@@ -100,7 +100,7 @@ func (m *Machine) readLocks(r *reader) {
 		if d.err != nil {
 			return
 		}
-		l := m.lease(a.lease)
+		l := m.leaseOf(a)
 		switch {
 		case l == nil || l.implicit() && l.acq.terms != nil:
 			d.fail("acquisition without a lease")

@@ -107,7 +107,9 @@ func parse(t *testing.T, line string) Command {
 	case "grant-lease":
 		return &GrantLease{Request: RequestID(number("request")), TTL: Duration(number("ttl")), Owner: word("owner")}
 	case "revoke":
-		return &RevokeLease{Lease: LeaseID(number("lease")), By: word("by")}
+		return &RevokeLease{Lease: LeaseID(number("lease")), By: word("by"), Postpone: word("postpone") != ""}
+	case "free":
+		return &FreeLeases{Leases: []LeaseID{LeaseID(number("lease"))}}
 	case "expire":
 		c := &ExpireLeases{Term: number("term")}
 		for _, s := range strings.Split(word("leases"), ",") {

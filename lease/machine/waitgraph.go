@@ -127,7 +127,7 @@ func (s *graphSearch) add(name string, a *acquisition) (int, bool) {
 	}
 	s.byPosition[a.position] = i
 	s.unvisited = append(s.unvisited, a)
-	s.Nodes = append(s.Nodes, &WaitNode{Holder: s.m.describeHolder(name, a), Name: name, TTL: s.m.lease(a.lease).ttl()})
+	s.Nodes = append(s.Nodes, &WaitNode{Holder: s.m.describeHolder(name, a), Name: name, TTL: s.m.leaseOf(a).ttl()})
 	return i, true
 }
 
@@ -220,7 +220,7 @@ func (s *graphSearch) addWaits(n *WaitNode, a *acquisition) {
 	if a.actor != "" {
 		entries(s.m.actors, s.m.actorOf(a))(examine)
 	}
-	s.m.eachOfLease(s.m.lease(a.lease), examine)
+	s.m.eachOfLease(s.m.leaseOf(a), examine)
 	s.addNestedWaits(n, a)
 	if len(n.Waits) == 0 && !n.Truncated {
 		s.inferWaits(n, a)

@@ -54,7 +54,7 @@ func (s *graphSearch) queued() *queuedWaits {
 		if !readable {
 			return left > 0
 		}
-		w, references := queuedWait{e.acq, queue, s.m.lease(e.acq.lease)}, e.acq.enclosingHolds()
+		w, references := queuedWait{e.acq, queue, s.m.leaseOf(e.acq)}, e.acq.enclosingHolds()
 		found.all = append(found.all, w)
 		for _, r := range references {
 			found.nested[r] = append(found.nested[r], w)
@@ -131,7 +131,7 @@ func isUnderOtherRuns(w, a *acquisition) bool {
 // competesWithOwner reports whether w waits for a readable lock that its own owner holds. That is
 // how the threads of a process, or the members of a fleet, take turns.
 func (s *graphSearch) competesWithOwner(w queuedWait, n *WaitNode, a *acquisition) bool {
-	sameOwner := func(h *acquisition) bool { return s.m.lease(h.lease).belongsTo(n) }
+	sameOwner := func(h *acquisition) bool { return s.m.leaseOf(h).belongsTo(n) }
 	return slices.ContainsFunc(w.names(), func(name string) bool {
 		held := slices.Contains(a.names(), name) || slices.ContainsFunc(s.m.firstHolders(name), sameOwner)
 		return held && s.readable(name)

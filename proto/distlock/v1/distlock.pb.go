@@ -4569,7 +4569,12 @@ type RevokeRequest struct {
 	Own bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
 	// The reason for the revocation, shown to the holder and kept in the history and the audit
 	// log. At most 512 bytes. Below feature level 12, the revocation takes effect without it.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// End the lease, but leave its holds and queue positions in place until a second call
+	// without this field, or for 30 seconds. To revoke several leases without granting one
+	// the locks of another, first revoke all of them in this way. Below feature level 15,
+	// the locks are freed at once.
+	Postpone      bool `protobuf:"varint,5,opt,name=postpone,proto3" json:"postpone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4630,6 +4635,13 @@ func (x *RevokeRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *RevokeRequest) GetPostpone() bool {
+	if x != nil {
+		return x.Postpone
+	}
+	return false
 }
 
 type RevokeResponse struct {
@@ -8396,12 +8408,13 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05cause\x18\x03 \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12!\n" +
 	"\fby_principal\x18\x05 \x01(\tR\vbyPrincipal\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"d\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x80\x01\n" +
 	"\rRevokeRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x10\n" +
 	"\x03own\x18\x03 \x01(\bR\x03own\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x10\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1a\n" +
+	"\bpostpone\x18\x05 \x01(\bR\bpostpone\"\x10\n" +
 	"\x0eRevokeResponse\"h\n" +
 	"\x0fGetLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12:\n" +

@@ -49,6 +49,7 @@ var layers = append([]layer{
 	test("simulation five", 8, time.Minute, "internal/test/suite/simulation", "TestFiveMembers"),
 	test("believe go", 4, time.Minute, "client/conformance", "TestDelayedResponses"),
 	test("oracle", 5, 10*time.Second, "lease/machine", "TestOracle"),
+	test("ending leases", 2, 10*time.Second, "lease/machine", "TestEndingLeases"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
 	test("recorder", 2, 10*time.Second, "internal/server/history", "TestHistoryMatchesOracle"),
 	test("policies", 2, 10*time.Second, "internal/server/auth", "TestPolicyMatchesModel"),

@@ -92,11 +92,12 @@ var allowedImports = map[string][]string{
 	"internal/server/expect":  {"internal/duration", "internal/userfile", "internal/yamlfile", "lease"},
 	"internal/pki":            {"internal/userfile", "internal/fsync"},
 	"internal/cli/bench":      {"client", "proto/wire", "proto/distlock/v1"},
+	"internal/cli/bulk":       {"client", "proto/reason"},
 	"cmd/distlock": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts",
 		"cmd/distlock/internal/actions", "cmd/distlock/internal/output", "cmd/distlock/internal/serve",
 		"internal/server/auth", "internal/cli/bench", "internal/cli/demo", "internal/cli/doctor", "internal/duration", "internal/escape",
-		"internal/cli/kubeboot", "internal/cli/mcpserver",
+		"internal/cli/bulk", "internal/cli/kubeboot", "internal/cli/mcpserver",
 		"internal/enclosing", "internal/pki", "internal/server", "internal/cli/supervise", "internal/userfile", "client", "fence", "fence/sqlfence", "proto/reason",
 		"internal/division", "internal/featurelevel", "internal/fold",
 	},
