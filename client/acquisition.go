@@ -154,7 +154,7 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 		// The server is overloaded and rejected the retry without looking up the request, which
 		// may still be queued. If the error names a field, a quota rejected it after the lookup.
 		return nil, &Error{Code: codes.Unavailable, Reason: e.Reason, Message: e.Message}
-	case repeat && e.Reason == reason.RequestEnded:
+	case repeat && e.Reason == reason.RequestEnded && a.revocationIn(e) == nil:
 		// An earlier attempt was refused and its response was lost. The refusal ended the
 		// request, so it will never be granted. Retry with a new ID.
 		a.reopen(ctx)
@@ -172,6 +172,24 @@ func (a *acquisition) attempt(ctx context.Context, conn *connection, opts attemp
 		return answer.GetAcquire().GetHold(), err
 	}
 	return nil, err
+}
+
+// revocationIn returns the revocation that err reports, if it must end the acquisition; see FailIfRevoked.
+func (a *acquisition) revocationIn(err error) *LostError {
+	if !a.o.failsIfRevoked {
+		return nil
+	}
+	lost, _ := errors.AsType[*LostError](err)
+	if e, ok := errors.AsType[*Error](err); ok && lost == nil {
+		lost = &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.ReasonGiven, LeaseID: e.LeaseID, Names: a.req.GetNames()}
+	}
+	if lost == nil || lost.Cause != CauseRevoked {
+		return nil
+	}
+	if lost.By == "restore" && lost.ByPrincipal == "" { // a restore revokes every lease, and has no caller
+		return nil
+	}
+	return lost
 }
 
 // maxForgotten limits the sequence numbers above the lowest open one that the server may never hear of. Each is a gap in
@@ -252,8 +270,8 @@ func (a *acquisition) configureWait(ctx context.Context) (total, perAttempt time
 
 // acquire runs the acquisition until it has a result. It starts a new request in two cases:
 //
-//   - The implicit lease expired before the caller got the lock, for example because the
-//     process was stopped for longer than the TTL.
+//   - The implicit lease ended before the caller got the lock, for example because the
+//     process was stopped for longer than the TTL; but see FailIfRevoked.
 //   - The lock is shared under a different limit or slot list, so the server will not queue
 //     the request. If the caller is willing to wait, acquire retries once those holders may
 //     have left.
@@ -271,6 +289,10 @@ func (c *Client) acquire(ctx context.Context, names []string, a *acquisition) (*
 		l, err := a.run(ctx, names)
 		if err == nil {
 			return l, nil
+		}
+		if revoked := a.revocationIn(err); revoked != nil {
+			a.reopen(ctx)
+			return nil, revoked
 		}
 		_, lost := errors.AsType[*LostError](err)
 		e := withReason(err, reason.LimitDisagrees)

@@ -28,6 +28,8 @@ type acquireOptions struct {
 	atMost    *time.Duration // nil for no maximum hold time
 	value     *string        // the "value" metadata entry; nil for none
 	replace   *RecallRequest // nil to wait in the queue without a recall
+
+	failsIfRevoked bool
 }
 
 // noWait is the zero wait that TryAcquire uses. It must not be modified.
@@ -149,6 +151,14 @@ func (r ReplaceOption) acquire(o *acquireOptions) { o.replace = (*RecallRequest)
 // acquisition's owner (see WithOwner and Owner), the acquisition waits in the queue as
 // usual. The holder's "replaced" metadata entry lists those owners.
 func Replace(r RecallRequest) ReplaceOption { return ReplaceOption(r) }
+
+// FailIfRevoked makes a waiting acquisition fail with a *LostError if its lease is revoked. By default, a
+// request with an implicit lease joins the queue again, as it does after an expiry or a restore.
+func FailIfRevoked() AcquireOption { return failIfRevoked{} }
+
+type failIfRevoked struct{}
+
+func (failIfRevoked) acquire(o *acquireOptions) { o.failsIfRevoked = true }
 
 // LeaseOption selects the lease that a lock is held under and how it is renewed. It
 // does not apply to locks that are acquired through a Lease. Client.Grant accepts only MaxDoubt,

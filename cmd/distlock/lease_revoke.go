@@ -27,6 +27,8 @@ const (
 	maxReason        = 512 // bytes
 	previewRows      = 10
 	progressInterval = 2 * time.Second
+
+	requeueNotice = "a waiting 'distlock run' or 'lock acquire' now exits; a program that uses a client library may queue again, so stop that program"
 )
 
 // revokeFlags holds the flags of `lease revoke`.
@@ -46,8 +48,12 @@ func leaseRevokeCommand() *cobra.Command {
 With filters, the command shows a preview and asks for confirmation. Without a
 terminal, it stops after the preview unless you pass --yes. It leaves leases
 that were created after the preview, and is safe to interrupt and to repeat.
-The filters become part of the reason. Lock-delays and minimum hold times
-outlast the leases.`,
+It frees no lock until it has ended every lease that could be granted one. The
+filters become part of the reason. Lock-delays and minimum hold times outlast
+the leases.
+
+A waiting 'distlock run' or 'lock acquire' exits with 75. The client libraries
+queue again under a new lease.`,
 		Example: `  distlock lease revoke 7 --reason "host is dead"
   distlock lease revoke --principal cert:billing --reason "leak"
   distlock lease revoke --owner-prefix web-1: --yes`,
@@ -72,14 +78,26 @@ outlast the leases.`,
 
 func (f *revokeFlags) revokeOne(cmd *cobra.Command, c *client.Client, id uint64) error {
 	f.announceContext(fmt.Sprintf("revoking lease %d", id))
+	before := describeLease(cmd.Context(), c, id)
 	if err := c.Admin().RevokeLease(cmd.Context(), id, f.request); err != nil {
 		return err
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "revoked lease %d\n", id)
+	if before.WaitingCount > 0 {
+		cmdline.Notify(requeueNotice)
+	}
 	if f.request.Reason != "" {
 		warnIfReasonDropped(cmd.Context(), c, featurelevel.RevokeReasons)
 	}
 	return nil
+}
+
+// describeLease returns the zero value if the caller may not read the lease, or no server answers soon.
+func describeLease(ctx context.Context, c *client.Client, id uint64) client.LeaseInfo {
+	ctx, cancel := context.WithTimeout(ctx, searchTime)
+	defer cancel()
+	l, _ := c.Admin().Lease(ctx, id)
+	return l
 }
 
 // revokeMatching previews and revokes the leases that match the filter, and reports what remains.
@@ -110,6 +128,9 @@ func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []s
 		return err
 	}
 	fmt.Fprintln(out, "revoked", count)
+	if found.waits > 0 {
+		cmdline.Notify(requeueNotice)
+	}
 	if f.request.Reason != "" {
 		warnIfReasonDropped(ctx, c, featurelevel.RevokeReasons)
 	}

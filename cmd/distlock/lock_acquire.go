@@ -75,6 +75,7 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 	metadata = enclosing.Annotate(metadata, enclosing.Holds())
 	opts := []client.AcquireOption{client.LockDelay(f.lockDelay), metadata, client.Actor(f.actor)}
 	if f.leaseID == 0 {
+		opts = append(opts, client.FailIfRevoked())
 		if cmd.Flags().Changed("lease") {
 			return nil, cmdline.Usage("--lease must be a lease ID, got 0; run 'distlock lease ls' to list leases")
 		}
@@ -98,6 +99,16 @@ func (f *acquireFlags) options(cmd *cobra.Command) ([]client.AcquireOption, erro
 		opts = append(opts, client.AtMost(f.holdAtMost))
 	}
 	return opts, nil
+}
+
+// leaseOptions returns the options for --lease. A revocation counts as a canceled wait only if the lease is
+// live now, because a script that retries after exit code 75 would otherwise never stop.
+func (f *acquireFlags) leaseOptions(ctx context.Context, c *client.Client) []client.AcquireOption {
+	opts := []client.AcquireOption{client.UnderLeaseID(f.leaseID)}
+	if f.wait > 0 && describeLease(ctx, c, f.leaseID).ID != 0 {
+		opts = append(opts, client.FailIfRevoked())
+	}
+	return opts
 }
 
 func (f *acquireFlags) isShared() bool { return f.shared || f.limit > 0 }
@@ -200,7 +211,7 @@ With --limit, the output includes the hold's slots: the lowest free numbers from
 			}
 			opts = append(opts, client.NoRenew(), client.Wait(f.wait), client.AtLeast(holdAtLeast))
 			if f.leaseID != 0 {
-				opts = append(opts, client.UnderLeaseID(f.leaseID))
+				opts = append(opts, f.leaseOptions(cmd.Context(), c)...)
 			}
 			// A broken pipe or a closed terminal must not leave an orphaned lock or waiter.
 			cmdline.CatchSIGPIPE()
@@ -244,6 +255,10 @@ func requireNames(cmd *cobra.Command, args []string) error {
 
 // explainRefusal adds what blocked the request to a refused acquisition's error.
 func explainRefusal(err error) error {
+	if lost, ok := errors.AsType[*client.LostError](err); ok && lost.Cause == client.CauseRevoked {
+		by := describeRecaller(client.Recall{By: lost.By, ByPrincipal: lost.ByPrincipal, Reason: lost.Reason})
+		return &cmdline.ExitError{Code: cmdline.ExitNotAcquired, Err: fmt.Errorf("lock %q not acquired: its lease was revoked by %s", lost.Names[0], by)}
+	}
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrNotAcquired) || len(e.Obstacles) == 0 {
 		return err

@@ -59,8 +59,9 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 		}
 		return nil, cause
 	}
+	_, wasRevoked := errors.AsType[*client.LostError](err)
 	if err = explainRefusal(err); cmdline.ExitCode(err) == cmdline.ExitNotAcquired {
-		if r.conflictCode == 0 && !isInteractive() {
+		if r.conflictCode == 0 && !isInteractive() && !wasRevoked {
 			err = nil
 		}
 		return nil, &cmdline.ExitError{Code: r.conflictCode, Err: err}

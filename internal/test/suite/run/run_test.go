@@ -217,3 +217,22 @@ func copyExecutable(t *testing.T, from, to string) string {
 	}
 	return to
 }
+
+// TestRunKeepsWaitingAfterRestore checks that a restore, which revokes every lease, does not cancel a waiting run.
+func TestRunKeepsWaitingAfterRestore(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := process.StartServer(t, "--data-dir", dir+"/old")
+	s.Must("lock", "acquire", "job", "--ttl", "1h")
+	var output bytes.Buffer
+	cmd := startRun(s, &output, "job", "--ttl", "1h", "--", "true")
+	s.AwaitWaiter("job")
+	s.Must("cluster", "backup", dir+"/saved")
+	s.Kill()
+	s.Must("cluster", "restore", dir+"/saved", "--data-dir", dir+"/new", "--holders-stopped")
+	s.Args = []string{"--data-dir", dir + "/new"}
+	s.Start()
+	if err := cmd.Wait(); err != nil {
+		t.Errorf("the run failed with %v: %s", err, &output)
+	}
+}
