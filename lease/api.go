@@ -258,6 +258,13 @@ type ReleaseClockRequest struct {
 type LeaseInfo struct {
 	machine.Lease
 	Remaining time.Duration // until the deadline, as of the reply
+
+	view *machine.View // the state that it was read from
+}
+
+// Restrict removes the holds and waits that include no readable lock, also from the counts.
+func (l *LeaseInfo) Restrict(readable func(name string) bool) {
+	l.Lease, _ = l.view.LeaseWith(l.ID, readable)
 }
 
 // LockInfo is a lock with its remaining times, which only the leader knows.

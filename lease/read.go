@@ -122,7 +122,7 @@ func (v *view) Leases(filter LeaseFilter, after ID, limit int) (list []LeaseInfo
 		last, examined = id, examined+1
 		if (filter.Owner == "" || filter.Owner == owner) && (filter.Principal == "" || filter.Principal == principal) {
 			l, _ := v.Lease(id)
-			list = append(list, LeaseInfo{Lease: l})
+			list = append(list, LeaseInfo{Lease: l, view: v.View})
 		}
 		return true
 	})
@@ -168,15 +168,7 @@ func (m *Manager) lockInfo(lock string) (_ LockInfo, revision uint64) {
 
 // StaleLease returns one lease from this node's state, without the remaining time, which only
 // the leader knows. Errors: *Refusal if the lease is not live.
-func (m *Manager) StaleLease(id ID) (info LeaseInfo, err error) {
-	m.store.Read(func(s *machine.Machine) {
-		var ok bool
-		if info.Lease, ok = s.Lease(id); !ok {
-			err = s.LeaseGone(id)
-		}
-	})
-	return info, err
-}
+func (m *Manager) StaleLease(id ID) (LeaseInfo, error) { return m.store.lease(id) }
 
 // PrincipalOf returns a lease's principal from this node's state, and whether the lease is
 // live.
@@ -247,13 +239,9 @@ func (r *LockRequest) task(*Manager) (task, error) {
 func (r *LeaseRequest) task(*Manager) (task, error) {
 	id := r.Lease
 	return newConfirmation(OpLease, func(l *loop, r *Reply) {
-		info, view := &LeaseInfo{Remaining: l.timeLeft(id)}, l.m.store.View()
-		r.Shown = info
-		if _, live := view.TTL(id); live {
-			r.finish = func() { info.Lease, _ = view.Lease(id) } // it may have very many holds
-			return
-		}
-		l.m.store.Read(func(s *machine.Machine) { r.Err = s.LeaseGone(id) })
+		info, err := l.m.store.lease(id)
+		info.Remaining = l.timeLeft(id)
+		r.Shown, r.Err = &info, err
 	}), nil
 }
 

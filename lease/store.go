@@ -118,6 +118,17 @@ func (s *Store) Read(fn func(*machine.Machine)) {
 	fn(s.machine)
 }
 
+// lease returns a live lease, or a *Refusal.
+func (s *Store) lease(id ID) (LeaseInfo, error) {
+	s.mu.Lock() // for Copy
+	defer s.mu.Unlock()
+	l, isLive := s.machine.Lease(id)
+	if !isLive {
+		return LeaseInfo{}, s.machine.LeaseGone(id)
+	}
+	return LeaseInfo{Lease: l, view: s.machine.Copy()}, nil
+}
+
 // idle returns the result of a no-op command; see machine.Idle.
 func (s *Store) idle(cmd machine.Command, cannotAcquire bool) (r machine.Result, idle bool) {
 	s.mu.Lock()

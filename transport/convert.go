@@ -365,10 +365,10 @@ func leaseInfo(l lease.LeaseInfo) *pb.Lease {
 	out := &pb.Lease{
 		LeaseId: uint64(l.ID), Ttl: durationpb.New(time.Duration(l.TTL)), Remaining: durationpb.New(l.Remaining),
 		Owner: l.Owner, Metadata: metaMap(l.Metadata), GrantedAt: timestamp(l.Since), Own: l.Own,
-		HoldCount: int32(len(l.Holds)), Principal: l.Principal,
+		HoldCount: int32(l.HoldCount), WaitingCount: int32(l.WaitCount), Principal: l.Principal,
 	}
 	slots := 0
-	for _, h := range l.Holds[:min(len(l.Holds), machine.MaxListed)] {
+	for _, h := range l.Holds {
 		for i := range h.Locks {
 			slots += len(h.Options.SlotsOf(i))
 		}
@@ -378,7 +378,6 @@ func leaseInfo(l lease.LeaseInfo) *pb.Lease {
 		out.Holds = append(out.Holds, holdProto(&h, 0))
 	}
 	for _, w := range l.Waits {
-		out.WaitingCount += int32(len(w.Names))
 		if len(out.WaitingFor) < machine.MaxListed {
 			out.WaitingFor = append(out.WaitingFor, w.Names...)
 		}

@@ -138,21 +138,20 @@ func (c *caller) redactLease(info *lease.LeaseInfo) bool {
 	if c.unrestricted || info.Principal == c.principal && c.principal != auth.Anonymous {
 		return true
 	}
-	if len(info.Holds)+len(info.Waits) == 0 {
-		return c.rights.May(auth.Read, "") || c.rights.May(auth.Force, "")
+	if c.rights.May(auth.Read, "") {
+		return true
 	}
-	info.Holds = slices.Clone(info.Holds)
+	if info.HoldCount+info.WaitCount == 0 {
+		return c.rights.May(auth.Force, "")
+	}
+	info.Restrict(func(name string) bool { return c.rights.May(auth.Read, name) })
 	for i, h := range info.Holds {
 		info.Holds[i] = c.redactHold(h)
 	}
-	info.Holds = slices.DeleteFunc(info.Holds, func(h machine.Hold) bool { return len(h.Locks) == 0 })
-	info.Waits = slices.Clone(info.Waits)
 	for i, w := range info.Waits {
-		w.Names = slices.DeleteFunc(slices.Clone(w.Names), func(name string) bool { return !c.rights.May(auth.Read, name) })
-		info.Waits[i] = w
+		info.Waits[i].Names = slices.DeleteFunc(slices.Clone(w.Names), func(name string) bool { return !c.rights.May(auth.Read, name) })
 	}
-	info.Waits = slices.DeleteFunc(info.Waits, func(w machine.Wait) bool { return len(w.Names) == 0 })
-	return len(info.Holds)+len(info.Waits) > 0
+	return info.HoldCount+info.WaitCount > 0
 }
 
 // redactHold removes from a hold the locks that the caller may not read, and their slots.

@@ -493,7 +493,7 @@ func TestListByOwner(t *testing.T) {
 func TestLeaseWithManyHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := serve(t, Config{Manager: &manager{lease: func(id lease.ID) (lease.LeaseInfo, error) {
-			info := lease.LeaseInfo{Lease: machine.Lease{ID: id, Holds: make([]machine.Hold, 100_000)}}
+			info := lease.LeaseInfo{Lease: machine.Lease{ID: id, Holds: make([]machine.Hold, 100), HoldCount: 100_000, WaitCount: 180}}
 			for range 60 {
 				info.Waits = append(info.Waits, machine.Wait{Names: []string{"a", "b", "c"}})
 			}

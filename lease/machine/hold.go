@@ -119,8 +119,8 @@ func (m *Machine) WaitersFor(c *Release, id LeaseID) (list []RequestID) {
 	if a == nil || l == nil {
 		return nil
 	}
-	for _, w := range m.acquisitionsOf(l) {
-		if w.token == 0 && w.overlaps(a) {
+	for w := range m.waitsOf(l) {
+		if w.overlaps(a) {
 			list = append(list, w.request)
 		}
 	}

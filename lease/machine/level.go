@@ -548,6 +548,9 @@ func (l Level) outcomeOfAbandon(c *Abandon) *WorkOutcome {
 
 func (l Level) recordsEndedTTLs() bool { return l >= levelEndedTTLs }
 
-// Level 15. Below it one command ends a lease with everything under it, however large it is.
+// Level 15. Below it one command ends a lease with everything under it, however large it is, and every
+// tombstone of a hold has its locks.
 
 func (l Level) endsInSteps() bool { return l >= LevelSteppedEnds }
+
+func (l Level) omitsReleasedNames() bool { return l >= LevelSteppedEnds }

@@ -94,6 +94,8 @@ type state struct {
 	ending  *btree.Map[LeaseID, *ending]  // leases that have ended, but still have holds or waits
 	memory  memory
 	grace   grace
+
+	leaseWaits *btree.BTreeG[waitEntry] // waiters under explicit leases
 }
 
 // lease is the record of a live or ending lease. An implicit lease is created and ended with one
@@ -386,6 +388,8 @@ func NewAt(base uint64, level Level) *Machine {
 			ending:  &btree.Map[LeaseID, *ending]{},
 			memory:  newMemory(),
 			grace:   grace{freed: &btree.Map[string, struct{}]{}},
+
+			leaseWaits: table(lessWaitEntry),
 		},
 		tokens:    make(map[fence.Token]*acquisition),
 		implicit:  make(tokenSet),
@@ -403,7 +407,7 @@ func (m *Machine) Copy() *View {
 	v.leases, v.acqs, v.locks = m.leases.IsoCopy(), m.acqs.IsoCopy(), m.locks.IsoCopy()
 	v.holders, v.queues, v.actors = m.holders.IsoCopy(), m.queues.IsoCopy(), m.actors.IsoCopy()
 	v.ended, v.delays, v.marks = m.ended.IsoCopy(), m.delays.IsoCopy(), m.marks.IsoCopy()
-	v.notes, v.ending = m.notes.IsoCopy(), m.ending.IsoCopy()
+	v.notes, v.ending, v.leaseWaits = m.notes.IsoCopy(), m.ending.IsoCopy(), m.leaseWaits.IsoCopy()
 	v.memory = m.memory.view()
 	v.grace.freed = m.grace.freed.IsoCopy()
 	return v

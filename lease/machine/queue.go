@@ -14,12 +14,14 @@ func (m *Machine) enqueue(l *lease, a *acquisition) {
 		m.queues.Set(indexEntry{name, a.position, a})
 	}
 	m.insert(l, a)
+	m.indexWait(l, a)
 	m.countWait(l, 1)
 	m.emitAcquisition(EventQueued, l, a)
 }
 
 // dequeue removes an acquisition from its queues.
 func (m *Machine) dequeue(l *lease, a *acquisition) {
+	m.unindexWait(l, a)
 	m.countWait(l, -1)
 	for _, name := range a.names() {
 		k := m.editLock(name)

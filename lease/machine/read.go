@@ -6,6 +6,8 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/tidwall/btree"
+
 	"github.com/distlock/distlock/fence"
 )
 
@@ -32,15 +34,6 @@ func (m *state) TTL(id LeaseID) (Duration, bool) {
 	return l.ttl(), true
 }
 
-// Lease returns the state of a live lease.
-func (m *state) Lease(id LeaseID) (Lease, bool) {
-	l := m.lease(id)
-	if l == nil {
-		return Lease{}, false
-	}
-	return m.describeLease(l), true
-}
-
 // PrincipalOf returns a live lease's principal, or false if the lease is not live.
 func (m *state) PrincipalOf(id LeaseID) (string, bool) {
 	l := m.lease(id)
@@ -48,21 +41,6 @@ func (m *state) PrincipalOf(id LeaseID) (string, bool) {
 		return "", false
 	}
 	return l.principal(), true
-}
-
-func (m *state) describeLease(l *lease) Lease {
-	out := Lease{ID: l.id, TTL: l.ttl(), Owner: l.owner(), Principal: l.principal(), Since: l.since, Own: l.implicit(), Request: l.request()}
-	if !l.implicit() {
-		out.Metadata = l.session.metadata
-	}
-	for _, a := range m.acquisitionsOf(l) {
-		if a.token == 0 {
-			out.Waits = append(out.Waits, Wait{Request: a.request, Names: a.names(), Mode: a.mode, Since: a.since})
-		} else {
-			out.Holds = append(out.Holds, a.hold(a.locks()))
-		}
-	}
-	return out
 }
 
 // AscendLeases calls fn in order for the live leases with an ID above after, until fn returns false.
@@ -199,15 +177,18 @@ func (m *state) obstacles(names []string, mode Mode, limit, permits uint32, befo
 
 // waitersAhead counts the waiters before a position in a lock's queue.
 func (m *state) waitersAhead(name string, position uint64) int {
-	return m.rank(indexEntry{key: name, n: position}) - m.rank(indexEntry{key: name})
+	return countBetween(m.queues, indexEntry{key: name}, indexEntry{key: name, n: position})
 }
 
-// rank counts the entries before p in the queues table, in O(log² n).
-func (m *state) rank(p indexEntry) int {
-	return sort.Search(m.queues.Len(), func(i int) bool {
-		at, _ := m.queues.GetAt(i)
-		return !lessIndexEntry(at, p)
-	})
+// countBetween counts the entries of a table that are at least from and below to, in O(log² n).
+func countBetween[T any](t *btree.BTreeG[T], from, to T) int {
+	rank := func(p T) int {
+		return sort.Search(t.Len(), func(i int) bool {
+			at, _ := t.GetAt(i)
+			return !t.Less(at, p)
+		})
+	}
+	return rank(to) - rank(from)
 }
 
 // describeHolders returns up to limit of a lock's first holders.

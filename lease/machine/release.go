@@ -173,7 +173,7 @@ func (m *Machine) releaseEnded(c *Release, l *lease) Result {
 			}
 		}
 	}
-	if p := m.endOfHold(c); p != nil && (c.Lease == 0 || p.lease == c.Lease) && p.involves(c.Name) {
+	if p := m.endOfHold(c); p != nil && (c.Lease == 0 || p.lease == c.Lease) && (p.involves(c.Name) || p.omitsNames()) {
 		switch {
 		case !m.mayLearnEnd(p):
 			return Result{Refusal: m.notHeld(c, nil)}

@@ -269,7 +269,7 @@ type Party struct {
 	HandedBy         fence.Token
 }
 
-// MaxListed limits the holders and waiters listed with a lock.
+// MaxListed limits the holders and waiters listed with a lock, and the holds and waits listed with a lease.
 const MaxListed = 100
 
 // Lease is the state of one lease.
@@ -281,8 +281,10 @@ type Lease struct {
 	Since    int64     // stamp of its grant
 	Own      bool      // implicit: created and ended with an acquisition
 	Request  RequestID // the GrantLease or Acquire that created it
-	Holds    []Hold    // in token order
-	Waits    []Wait    // in order of request
+	Holds    []Hold    // at most MaxListed, in token order
+	Waits    []Wait    // at most MaxListed, in order of arrival
+	// HoldCount counts all holds, and WaitCount all locks that the lease waits for.
+	HoldCount, WaitCount int
 	// Principal created and owns the lease. If it is "", any caller may use the lease.
 	Principal string
 }
@@ -293,6 +295,8 @@ type Wait struct {
 	Names   []string
 	Mode    Mode
 	Since   int64 // stamp of when it joined its queues
+
+	position uint64
 }
 
 // Lost is a hold under a live lease that ended without the lease's client releasing it.

@@ -124,6 +124,7 @@ func (m *Machine) readLocks(r *reader) {
 			m.actors.Set(indexEntry{actorKey(l.principal(), a.actor), a.position, a})
 		}
 		if a.token == 0 {
+			m.indexWait(l, a)
 			m.countWait(l, 1)
 			for _, name := range a.names() {
 				m.queues.Set(indexEntry{name, a.position, a})

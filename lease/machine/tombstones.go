@@ -32,7 +32,7 @@ type tombstone struct {
 	leaseEnd bool // the lease ended, not only a hold under it
 	request  RequestID
 	token    fence.Token
-	names    []string // the hold's locks
+	names    []string // the hold's locks, unless they are omitted; see maxReleasedNames
 	cause    EndCause
 	parties  unique.Handle[parties] // access through attribution and partiesOf
 	at       int64
@@ -160,7 +160,17 @@ func (m *Machine) rememberRequest(req RequestID) {
 	})
 }
 
+// maxReleasedNames limits the bytes of names, with 16 for each name, in the tombstone of a released hold. Longer
+// ones are omitted, because a busy service would fill the memory with them, and a retry needs only the token.
+const maxReleasedNames = 80
+
+// omitsNames reports whether the tombstone is for a hold, but lacks its locks.
+func (p *tombstone) omitsNames() bool { return p.token != 0 && len(p.names) == 0 }
+
 func (m *Machine) remember(p *tombstone) {
+	if m.level.omitsReleasedNames() && p.cause == EndReleased && p.nameBytes()+16*uint64(len(p.names)) > maxReleasedNames {
+		p.names = nil
+	}
 	if m.memory.young.names >= maxNames {
 		m.memory.count |= MinRemembered - 1 // the next number starts a new generation
 	}

@@ -4,6 +4,7 @@ package machine
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -147,6 +148,29 @@ func TestFloodEvictsOnlyItsOwnTombstones(t *testing.T) {
 		}
 		if !bytes.Equal(snapshotOf(t, m), snapshotOf(t, twin)) || !bytes.Equal(snapshotOf(t, m), snapshotOf(t, restored(t, snapshotOf(t, m)))) {
 			t.Errorf("%s: the snapshots differ", c.name)
+		}
+	}
+}
+
+// TestReleasedBatchesTakeNoMemory checks that a service that releases many locks at a time does not fill the state's
+// limit, and that the retry of such a release still succeeds, by any of its locks.
+func TestReleasedBatchesTakeNoMemory(t *testing.T) {
+	var names []string
+	for i := range 50 {
+		names = append(names, fmt.Sprintf("orders/%03d", i))
+	}
+	for level, wantFree := range map[Level]bool{NewestLevel: true, LevelSteppedEnds - 1: false} {
+		m := NewAt(0, level)
+		applyAll(m, &Acquire{Request: 1, TTL: 9, Names: names, Mode: Exclusive}, &Release{Name: names[0], Token: 1})
+		if bytes := m.Counts().Bytes; (bytes == 0) != wantFree {
+			t.Errorf("level %d: %d bytes remain, want none: %t", level, bytes, wantFree)
+		}
+		m = restored(t, snapshotOf(t, m))
+		if r := applyAll(m, &Release{Name: names[49], Token: 1}).Results[0]; r.Refusal != nil {
+			t.Errorf("level %d: retry = %v, want success", level, r.Refusal)
+		}
+		if r := applyAll(m, &Release{Caller: Caller{Principal: "other"}, Name: "own", Token: 1}).Results[0]; r.Refusal == nil || r.Refusal.Ended != nil {
+			t.Errorf("level %d: another principal's release = %v, want a refusal that reveals nothing", level, r.Refusal)
 		}
 	}
 }

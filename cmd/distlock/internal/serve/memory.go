@@ -63,7 +63,8 @@ func systemMemory(root fs.FS) int64 {
 		controllers, group, _ := strings.Cut(rest, ":")
 		switch {
 		case controllers == "": // version 2
-			limit = min(limit, cgroupMemory(root, "sys/fs/cgroup", group, "memory.max", ""))
+			limit = min(limit, cgroupMemory(root, "sys/fs/cgroup", group, "memory.max", ""),
+				cgroupMemory(root, "sys/fs/cgroup", group, "memory.high", "")) // above it, the kernel all but stops the process
 		case slices.Contains(strings.Split(controllers, ","), "memory"):
 			limit = min(limit, cgroupMemory(root, "sys/fs/cgroup/memory", group, "memory.limit_in_bytes", ""),
 				cgroupMemory(root, "sys/fs/cgroup/memory", group, "memory.stat", "hierarchical_memory_limit ")) // covers ancestors outside a container

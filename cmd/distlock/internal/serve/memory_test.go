@@ -17,6 +17,7 @@ func TestSystemMemory(t *testing.T) {
 		"no cgroup":         {nil, 8192},
 		"v2":                {map[string]string{groups: "0::/a/b\n", v2 + "a/b/memory.max": "500\n", v2 + "a/memory.max": "600\n"}, 500},
 		"v2, parent":        {map[string]string{groups: "0::/a/b\n", v2 + "a/b/memory.max": "max\n", v2 + "a/memory.max": "600\n"}, 600},
+		"v2, MemoryHigh":    {map[string]string{groups: "0::/a\n", v2 + "a/memory.max": "600\n", v2 + "a/memory.high": "500\n"}, 500},
 		"v2, container":     {map[string]string{groups: "0::/\n", v2 + "memory.max": "500\n"}, 500},
 		"v2, another group": {map[string]string{groups: "0::/a\n", v2 + "b/memory.max": "500\n"}, 8192},
 		"v1":                {map[string]string{groups: "5:cpu:/b\n4:memory:/a\n0::/\n", v1 + "a/memory.limit_in_bytes": "500\n"}, 500},
