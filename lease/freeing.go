@@ -14,6 +14,9 @@ const (
 	// maxReplyDelay is how long the reply to a revocation or a close waits for the lease's locks to
 	// be freed. It is well below the clients' timeouts.
 	maxReplyDelay = time.Second
+
+	// catchUpPause is the pause after a step while the history is behind. It would otherwise get a gap.
+	catchUpPause = 250 * time.Millisecond
 )
 
 // freeing is the part of the loop that frees the holds and waits of ending leases, one step at a time.
@@ -74,7 +77,7 @@ func (l *loop) freeCommand() *call {
 }
 
 // stepCommitted requeues the leases that have holds or waits left, and replies to the calls that have waited enough.
-// The pause lets other commands have batches of their own, and lets followers and the history keep up.
+// The pause lets other commands have batches of their own, and lets followers keep up.
 func (l *loop) stepCommitted(leases []ID) {
 	f, now := &l.freeing, l.now()
 	for _, id := range leases {
@@ -82,6 +85,9 @@ func (l *loop) stepCommitted(leases []ID) {
 		l.freeIfEnding(id)
 	}
 	f.inFlight, f.pause.deadline = false, now+maxPause
+	if l.m.store.isSubscriberBehind() {
+		f.pause.deadline = now + catchUpPause
+	}
 	l.wheel.arm(&f.pause)
 	f.replies = slices.DeleteFunc(f.replies, func(r delayedReply) bool {
 		isDue := !f.isQueued[r.result.Lease] || now >= r.until

@@ -61,6 +61,27 @@ func TestLargeLeasesTakeTurns(t *testing.T) {
 	})
 }
 
+type laggingSubscriber struct{ isBehind bool }
+
+func (laggingSubscriber) Applied([]Event)        {}
+func (laggingSubscriber) Restored(*machine.View) {}
+func (s laggingSubscriber) IsBehind() bool       { return s.isBehind }
+
+// TestStepsWaitForTheHistory checks that a history that is behind slows the steps down, but does not stop them.
+func TestStepsWaitForTheHistory(t *testing.T) {
+	for isBehind, want := range map[bool]time.Duration{false: 2 * maxPause, true: 2 * catchUpPause} {
+		synctest.Test(t, func(t *testing.T) {
+			r, _ := startWithLargeLeases(t, time.Hour, 3*machine.StepLocks)
+			r.store.Subscribe(laggingSubscriber{isBehind})
+			began := time.Now()
+			r.mustDo(&RevokeLeaseRequest{Lease: 1})
+			if took := time.Since(began); took != want || r.locksLeft() > 0 {
+				t.Errorf("behind = %t: three steps took %v and left %d locks, want %v and none", isBehind, took, r.locksLeft(), want)
+			}
+		})
+	}
+}
+
 // TestNextLeaderFreesTheRest loses the leadership with a step in flight.
 func TestNextLeaderFreesTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

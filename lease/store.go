@@ -44,6 +44,14 @@ type Subscriber interface {
 	Restored(*machine.View)
 }
 
+// isSubscriberBehind reports whether the subscriber has a method IsBehind, and that returns true.
+func (s *Store) isSubscriberBehind() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	slow, ok := s.subscriber.(interface{ IsBehind() bool })
+	return ok && slow.IsBehind()
+}
+
 // Subscribe replaces the store's subscriber, and reports the current state to it.
 func (s *Store) Subscribe(subscriber Subscriber) {
 	s.mu.Lock()

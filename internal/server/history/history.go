@@ -126,6 +126,9 @@ func (h *History) Applied(events []machine.Event) {
 // Restored queues the state from which the following events continue.
 func (h *History) Restored(view *machine.View) { h.queue.addView(view) }
 
+// IsBehind reports whether many events are waiting to be written. It is false once a gap is unavoidable.
+func (h *History) IsBehind() bool { return h.queue.isBehind() }
+
 // Status summarizes a history.
 type Status struct {
 	Since     int64 // the start of the history; 0 if the file is not open

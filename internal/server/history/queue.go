@@ -10,6 +10,8 @@ import (
 const (
 	// maxQueued limits the queue's estimated size, to about 250,000 typical events.
 	maxQueued = 64 << 20
+	// behindAt is the size from which the leader slows down work that can wait. It leaves room for slower followers.
+	behindAt = maxQueued / 16
 	// wakeAt is the size that wakes the recorder before its next write is due.
 	wakeAt = 1 << 20
 )
@@ -77,6 +79,12 @@ func (q *queue) isDropping() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.dropping
+}
+
+func (q *queue) isBehind() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bytes >= behindAt && !q.dropping
 }
 
 func (q *queue) lastRevision() uint64 {

@@ -4,6 +4,7 @@ package history
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -169,4 +170,17 @@ func TestStalledDiskLeavesAGap(t *testing.T) {
 			r.Errorf("%+v", list)
 		}
 	})
+}
+
+// TestIsBehindOnlyWhileSlowingDownHelps checks the signal by which the leader paces the end of a large lease.
+func TestIsBehindOnlyWhileSlowingDownHelps(t *testing.T) {
+	q, events := queue{wake: make(chan struct{}, 1)}, make([]machine.Event, 1000)
+	var got []bool
+	for !q.isDropping() {
+		q.addEvents(events)
+		got = append(got, q.isBehind())
+	}
+	if got = slices.Compact(got); !slices.Equal(got, []bool{false, true, false}) {
+		t.Errorf("behind while the queue fills and overflows = %v, want false, true, false", got)
+	}
 }

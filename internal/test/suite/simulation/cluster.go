@@ -40,6 +40,7 @@ type cluster struct {
 	shape         *nettest.Shape // the current ring or bridge partition, or nil
 	positions     []int          // each node's position in shape
 	overlapCounts map[string]int // see countInOverlap
+	halfEnded     int            // leases that were freed in steps
 
 	guard     fence.Memory           // protects the resource behind the locks
 	leftovers []invariants.Violation // violations that the history does not show; guarded by w.mu
@@ -247,6 +248,9 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 			x.Kind = invariants.LeaseMade
 		case machine.EventLeaseEnded:
 			x.Kind = invariants.LeaseEnded
+			if e.Remains != 0 {
+				c.halfEnded++
+			}
 		case machine.EventQueued:
 			x.Kind = invariants.Queued
 		case machine.EventGranted:

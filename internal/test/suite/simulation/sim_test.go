@@ -32,7 +32,7 @@ func TestFiveMembers(t *testing.T) {
 func simulateSeeds(t *testing.T, size Size, smallest int) (int, map[string]int) {
 	counts := map[string]int{}
 	var virtual time.Duration
-	ran, steps, events, recalled, handed, overdue := 0, 0, 0, 0, 0, 0
+	ran, steps, events, recalled, handed, overdue, halfEnded := 0, 0, 0, 0, 0, 0, 0
 	eachSeed(t, smallest, func(t *testing.T, seed uint64) {
 		w := Run(seed, size)
 		list := w.Check()
@@ -43,6 +43,7 @@ func simulateSeeds(t *testing.T, size Size, smallest int) (int, map[string]int) 
 			t.Logf("preceding events:\n%s", w.Story(list[0].At, 200))
 		}
 		ran++
+		halfEnded += w.cluster.halfEnded
 		for what, n := range w.cluster.overlapCounts {
 			counts[what] += n
 		}
@@ -63,8 +64,9 @@ func simulateSeeds(t *testing.T, size Size, smallest int) (int, map[string]int) 
 	})
 	t.Logf("%d seeds, %.1f virtual hours, %d steps, %d events in the histories; %d holds not released after a recall, %d handed over, %d overdue",
 		ran, virtual.Hours(), steps, events, recalled, handed, overdue)
-	if ran >= 40 && (recalled == 0 || handed == 0 || overdue == 0) {
-		t.Error("want at least one recall that timed out, one handover and one overdue hold")
+	t.Logf("%d leases were freed in steps", halfEnded)
+	if ran >= 40 && (recalled == 0 || handed == 0 || overdue == 0 || halfEnded == 0) {
+		t.Error("want at least one recall that timed out, one handover, one overdue hold and one lease that was freed in steps")
 	}
 	return ran, counts
 }
