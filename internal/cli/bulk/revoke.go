@@ -5,7 +5,7 @@
 // the freeing of its locks. Only then does it free anything.
 //
 // It does not defend against other clients that release a lock meanwhile. A lease that the first pass has not reached
-// yet may then be granted that lock.
+// yet may then be granted that lock. After an interrupt, a lease that is left alone may be granted the locks of the others.
 package bulk
 
 import (
@@ -34,11 +34,13 @@ type Revocation struct {
 	Revoked, Denied atomic.Int64
 
 	mu        sync.Mutex
+	answered  map[uint64]bool // has an entry for each lease that the first pass has reached
 	postponed []uint64
 }
 
-// Run revokes the leases up to lastID, which must be listed in the order of their IDs. If ctx is canceled,
-// it frees the locks of the leases that it has revoked, and leaves the other leases alone.
+// Run revokes the leases up to lastID, which must be listed in the order of their IDs. If ctx is canceled, it
+// completes the calls in flight, and the first pass if at most one batch of it remains. It then frees the locks of
+// the leases that it has revoked, and leaves the other leases alone.
 func (b *Revocation) Run(ctx context.Context, leases iter.Seq2[client.LeaseInfo, error], lastID uint64) error {
 	var waiters, explicit, holders []uint64
 	for l, err := range leases {
@@ -59,20 +61,43 @@ func (b *Revocation) Run(ctx context.Context, leases iter.Seq2[client.LeaseInfo,
 	}
 	// This order does the least harm if the postponement ends early, or the cluster is too old for it.
 	slices.Reverse(waiters)
-	err := each(ctx, waiters, b.postpone)
-	if err == nil {
-		err = each(ctx, explicit, b.postpone)
-	}
+	b.answered = make(map[uint64]bool)
+	err := b.postponeAll(ctx, waiters, explicit)
 	if err != nil && ctx.Err() == nil { // if the cluster has been replaced, the IDs belong to other leases
 		return err
 	}
-	if freeErr := b.freePostponed(ctx); err == nil {
-		err = freeErr
-	}
+	finishing, stop := b.outlast(ctx)
+	defer stop()
 	if err != nil {
+		// Freeing is safe only once the calls in flight have been answered. Otherwise, it is left to the server.
+		if waiters, explicit = b.cutShort(waiters, explicit); b.postponeAll(finishing, waiters, explicit) == nil {
+			_ = b.freePostponed(finishing) // the interrupt is the error to report
+		}
+		return err
+	}
+	if err := b.freePostponed(finishing); err != nil {
 		return err
 	}
 	return each(ctx, holders, func(ctx context.Context, id uint64) error { return b.count(b.revoke(ctx, id, b.Request)) })
+}
+
+// postponeAll is the first pass.
+func (b *Revocation) postponeAll(ctx context.Context, waiters, explicit []uint64) error {
+	if err := each(ctx, waiters, b.postpone); err != nil {
+		return err
+	}
+	return each(ctx, explicit, b.postpone)
+}
+
+// cutShort returns the leases that an interrupted first pass must still end: those without an answer, and the
+// rest too if it is at most one batch, so that none is granted a freed lock.
+func (b *Revocation) cutShort(waiters, explicit []uint64) (_, _ []uint64) {
+	isLastBatch := len(b.answered) > 0 && len(waiters)+len(explicit)-len(b.answered) <= maxRevoking
+	isSkipped := func(id uint64) bool {
+		isAnswered, isSent := b.answered[id]
+		return isAnswered || (!isSent && !isLastBatch)
+	}
+	return slices.DeleteFunc(waiters, isSkipped), slices.DeleteFunc(explicit, isSkipped)
 }
 
 // postpone ends a lease without freeing its locks.
@@ -80,26 +105,36 @@ func (b *Revocation) postpone(ctx context.Context, id uint64) error {
 	request := b.Request
 	request.Postpone = true
 	err := b.revoke(ctx, id, request)
-	if err == nil || ctx.Err() != nil { // an interrupted call may have taken effect
-		b.mu.Lock()
+	stopErr := b.count(err)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.answered[id] = stopErr == nil
+	if err == nil {
 		b.postponed = append(b.postponed, id)
-		b.mu.Unlock()
 	}
-	return b.count(err)
+	return stopErr
 }
 
-// freePostponed continues for a while after ctx is canceled, because other clients may be waiting behind those leases.
-func (b *Revocation) freePostponed(ctx context.Context) error {
+// outlast returns a context that ends b.Timeout after ctx, because other clients may be waiting behind the revoked leases.
+func (b *Revocation) outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	finishing, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	defer context.AfterFunc(ctx, func() {
+	go func() {
+		select {
+		case <-finishing.Done():
+		case <-ctx.Done():
+		}
 		select {
 		case <-finishing.Done():
 		case <-time.After(b.Timeout):
 			stop()
 		}
-	})()
-	return each(finishing, b.postponed, func(ctx context.Context, id uint64) error {
+	}()
+	return finishing, stop
+}
+
+// freePostponed is the second pass.
+func (b *Revocation) freePostponed(ctx context.Context) error {
+	return each(ctx, b.postponed, func(ctx context.Context, id uint64) error {
 		if err := b.revoke(ctx, id, b.Request); !isGone(err) && !errors.Is(err, client.ErrDenied) {
 			return err
 		}

@@ -136,6 +136,7 @@ var allowedTestImports = map[string][]string{
 	"internal/server/expect":  {"lease/machine"},
 	"internal/server/gateway": {"internal/server/bound"},
 	"internal/cli/mcpserver":  {"client/clienttest"},
+	"internal/cli/bulk":       {"client/clienttest"},
 	"client/clienttest":       {},
 	"client/conformance": {
 		"client", "fence", "internal/division", "internal/server/gateway", "internal/test/kit/nettest", "internal/server", "proto/distlock/v1",
