@@ -33,6 +33,7 @@ const (
 	Read                       // a linearizable read that started at Sent: Locks[0], Holders
 	Progressed                 // a request that Who sent at Sent was served
 	SawSlots                   // a grant or a read shows Slots for Token on Locks, which it holds with Limit and Permits
+	Selected                   // the operator's command By aims at Lease, or only at its hold with Token
 )
 
 // Changes to the store. Each is recorded once, in commit order.
@@ -83,12 +84,14 @@ type Event struct {
 	Limit   int  // of a shared hold; 0 for none
 	Permits int  // the share of Limit that the hold uses; 0 means 1
 	Handed  bool // the grant comes from a handover, so it may skip the queue
+	Waited  bool // the grant went to a waiter
 	TTL     time.Duration
 	AtMost  time.Duration // the maximum hold time; 0 for none
 	AtLeast time.Duration // the minimum hold time; 0 for none
 	Sent    time.Duration
 	Until   time.Duration
 	Cause   string
+	By      string   // the operator's command that selected or ended it
 	Holders []uint64 // tokens
 	Index   uint64
 	Hash    uint64
@@ -105,6 +108,8 @@ type History struct {
 	// Heal is the longest allowed time from the end of the last fault to progress: two
 	// elections plus one TTL.
 	Heal time.Duration
+	// Postponement is how long a server waits for the second call of a postponed revocation.
+	Postponement time.Duration
 	// End is when the recording ended.
 	End time.Duration
 
@@ -130,7 +135,7 @@ func (h *History) Events() []Event {
 var kindNames = map[Kind]string{
 	Asked: "asked", Acquired: "acquired", Refused: "refused", Canceling: "canceling", Canceled: "canceled", Gone: "gone",
 	Releasing: "releasing", Released: "released", Revoked: "revoked", Renewed: "renewed", Promised: "promised", Believes: "believes",
-	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots",
+	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots", Selected: "selected",
 	LeaseMade: "lease made", Touched: "touched", LeaseEnded: "lease ended", Queued: "queued", Granted: "granted",
 	Left: "left", HoldEnded: "hold ended", Reopened: "reopened",
 	Applied: "applied", Disturbed: "disturbed", Healed: "healed", Leaderless: "leaderless", Noted: "NOTE",
@@ -158,12 +163,14 @@ func (e Event) String() string {
 	show("limit", e.Limit, e.Limit != 0)
 	show("permits", e.Permits, e.Permits != 0)
 	show("handed", e.Handed, e.Handed)
+	show("waited", e.Waited, e.Waited)
 	show("ttl", e.TTL, e.TTL != 0)
 	show("at most", e.AtMost, e.AtMost != 0)
 	show("at least", e.AtLeast, e.AtLeast != 0)
 	show("sent", e.Sent, e.Sent != 0)
 	show("until", e.Until, e.Until != 0)
 	show("cause", e.Cause, e.Cause != "")
+	show("by", e.By, e.By != "")
 	show("holders", e.Holders, e.Holders != nil)
 	show("index", e.Index, e.Index != 0)
 	show("hash", e.Hash, e.Hash != 0)
@@ -172,7 +179,7 @@ func (e Event) String() string {
 
 // Violation is a violation of an invariant.
 type Violation struct {
-	Invariant string // "I1" to "I12"
+	Invariant string // "I1" to "I13"
 	At        time.Duration
 	Msg       string
 }
@@ -196,6 +203,7 @@ var Invariants = []struct {
 	{"I10", "a hold has one slot per permit, which no other hold has and which never changes", SlotsAreUnique},
 	{"I11", "a lock stays closed for its minimum hold time unless it is broken, and each interruption adds at most one step", MinHoldsAreKept},
 	{"I12", "an abandoned grant leaves its locks open, and a used grant never does", UnusedGrantsOpenTheirLocks},
+	{"I13", "an operator's command ends only what it selected, and causes no grant to a lease that it selected", CommandsHarmOnlyTargets},
 }
 
 // All runs every checker.

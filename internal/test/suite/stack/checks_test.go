@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,18 +65,43 @@ func (s subscriber) Applied(events []lease.Event) {
 func (w *world) recordCommitted(e lease.Event) {
 	// The client does not reveal its request IDs, so the token identifies a request.
 	event := invariants.Event{At: w.now(), Lease: uint64(e.Lease), Token: uint64(e.Token), Request: uint64(e.Token), Cause: invariants.Cleanly}
-	if e.Cause == machine.EndExpired {
+	switch {
+	case e.Cause == machine.EndExpired:
 		event.Cause = invariants.Expired
+	case e.Cause == machine.EndRecalled:
+		event.Cause = invariants.Recalled
+	case strings.HasPrefix(e.By, commandPrefix):
+		event.Cause, event.By = invariants.ByOthers, e.By
+	}
+	for _, lock := range e.Locks {
+		event.Locks = append(event.Locks, lock.Name)
 	}
 	switch e.Kind {
 	case machine.EventGranted:
-		event.Kind, event.Locks = invariants.Granted, []string{e.Locks[0].Name}
+		event.Kind, event.Waited = invariants.Granted, e.Waited
+	case machine.EventAbandoned:
+		event.Kind = invariants.Left
 	case machine.EventHoldEnded:
 		event.Kind = invariants.HoldEnded
+		if event.By != "" {
+			w.targets.tokens.Store(event.Token, true)
+		}
 	case machine.EventLeaseEnded:
 		event.Kind = invariants.LeaseEnded
+		if event.By != "" {
+			w.targets.leases.Store(event.Lease, true)
+		}
+		if e.Remains == machine.Freeing {
+			w.count("leases freed in steps")
+		}
+	case machine.EventRecalled:
+		w.targets.tokens.Store(event.Token, true)
+		return
 	default:
 		return
+	}
+	if *showLogs && strings.HasPrefix(e.Owner, crew) {
+		w.notef("    | %v", event)
 	}
 	w.history.Add(event)
 }
@@ -120,6 +146,7 @@ func (r *recorder) mark(id uint64) (left time.Duration, marked bool) {
 func (w *world) checkHistory() {
 	checks := []func(*invariants.History) []invariants.Violation{
 		invariants.ExclusionHolds, invariants.TokensRise, invariants.NothingIsLost, invariants.NoLeaseEndsEarly, invariants.ReplicasAgree,
+		invariants.CommandsHarmOnlyTargets,
 	}
 	for _, check := range checks {
 		for _, v := range check(&w.history) {

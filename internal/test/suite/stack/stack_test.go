@@ -1,7 +1,7 @@
 // Package stack explores the whole stack under faults that overlap. Real servers with default
 // settings and real Go clients run in virtual time:
 //
-//	faults -> timeline -> cluster (processes, disks, links) <- workload (clients)
+//	faults -> timeline -> cluster (processes, disks, links) <- workload (clients, operator)
 //	             |                    |                           |
 //	          promise     consensus and recovery checks   invariants.History
 //
@@ -29,6 +29,8 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
 )
 
 var (
@@ -52,6 +54,10 @@ const fixedSeeds = 2
 func play(t *testing.T, seed uint64) (report string, counted tally) {
 	defer ignoreStoppedRaft()
 	cryptotest.SetGlobalRandom(t, seed)
+	if seed%2 == 0 { // ordinary leases are freed in steps
+		defer func(before int) { machine.StepLocks = before }(machine.StepLocks)
+		machine.StepLocks = 1 + int(seed/4%2)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		defer w.close()
@@ -96,6 +102,7 @@ type world struct {
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(), tally: make(tally)}
 	w.changeWrite = make(chan struct{})
+	w.history.Postponement = lease.MaxPostponement
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.latency = pick(w.rand, 100*time.Microsecond, 500*time.Microsecond, 2*time.Millisecond)
 	w.network = memnet.NewNetwork(w.latency)

@@ -36,6 +36,7 @@ type workload struct {
 	isUnary     func(host string) bool // its client does not use the stream; may be nil
 	watchers    []*watcher
 	division    division
+	targets     targets
 	recorder    recorder
 	socketUsers socketUsers
 	sending     chan struct{} // signaled just before a script sends a request
@@ -163,11 +164,19 @@ func (w *world) startWorkload() {
 		w.watchers, w.clientHosts = append(w.watchers, x), append(w.clientHosts, x.host)
 		w.tasks.Go(func() { w.watch(x) })
 	}
+	if w.seed%3 != 0 && !isSkipped("operator") { // its writes keep the disks from being idle
+		w.startOperator(newUser, spawn)
+	}
 }
 
 // hold acquires a lock again and again, and holds it for a random time of up to longest.
 func (w *world) hold(r *rand.Rand, u user, name string, longest time.Duration) {
 	ttl := u.ttl
+	believe := func(lock *client.Lock, until time.Duration) {
+		if lock.Err() == nil {
+			w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Believes, Who: u.id, Token: uint64(lock.Token()), Locks: []string{name}, Until: until})
+		}
+	}
 	for sleep(w.ctx, between(r, 0, time.Second)) {
 		var held atomic.Pointer[client.Lock]
 		var renewed atomic.Int64 // when the last acknowledged renewal was sent; 0 before the first
@@ -177,6 +186,10 @@ func (w *world) hold(r *rand.Rand, u user, name string, longest time.Duration) {
 				return
 			}
 			until := w.now() + realTime(u.clock.Until(deadline), u.rate)
+			if w.targets.has(lock) { // a recall shortens the deadline, which then does not say when the renewal was sent
+				believe(lock, until)
+				return
+			}
 			sent := until - realTime(ttl-ttl/6, u.rate)
 			if previous := renewed.Swap(int64(sent)); previous != 0 {
 				w.checkRenewal(u, name, time.Duration(previous), nil)
@@ -185,10 +198,7 @@ func (w *world) hold(r *rand.Rand, u user, name string, longest time.Duration) {
 				time.AfterFunc(sent+realTime(ttl*3/10, u.rate)-w.now(), func() { signal(w.renewing) }) // it renews a little early
 			}
 			w.recordRenewal(lock.LeaseID(), sent, ttl)
-			if lock.Err() == nil {
-				until = max(until, sent+realTime(ttl, 1+w.history.Rate)) // the server has promised that much
-				w.history.Add(invariants.Event{At: w.now(), Kind: invariants.Believes, Who: u.id, Token: uint64(lock.Token()), Locks: []string{name}, Until: until})
-			}
+			believe(lock, max(until, sent+realTime(ttl, 1+w.history.Rate))) // the server has promised that much
 		}
 		asked := w.now()
 		lock, err := u.Acquire(w.ctx, name, client.TTL(ttl), client.OnRenew(onRenew))
@@ -211,7 +221,9 @@ func (w *world) hold(r *rand.Rand, u user, name string, longest time.Duration) {
 		case <-w.ctx.Done():
 		}
 		held.Store(nil)
-		w.checkRenewal(u, name, cmp.Or(time.Duration(renewed.Load()), asked), lock.Err())
+		if !w.targets.has(lock) {
+			w.checkRenewal(u, name, cmp.Or(time.Duration(renewed.Load()), asked), lock.Err())
+		}
 		record(invariants.Doubts)
 		if lock.Release(w.ctx) == nil {
 			record(invariants.Released)
