@@ -268,8 +268,32 @@ func clusterRemoveCommand() *cobra.Command {
 			if !slices.Contains(ids, args[0]) { // the API would treat this as a retry and succeed
 				return "", fmt.Errorf("there is no member %s: the members are %s", args[0], strings.Join(ids, ", "))
 			}
-			return args[0] + " was removed from the cluster", c.Admin().RemoveMember(ctx, args[0])
+			err = c.Admin().RemoveMember(ctx, args[0])
+			if warning := removalWarning(s.Members, args[0]); err == nil && warning != "" {
+				cmdline.Notify("%s", warning)
+			}
+			return args[0] + " was removed from the cluster", err
 		})
+}
+
+// removalWarning returns a warning if removing a healthy voter has cost the cluster its fault tolerance, or "".
+// That happens if the command is repeated after a replacement has joined under the same name.
+func removalWarning(members []client.Member, id string) string {
+	remaining, wasHealthyVoter := 0, false
+	for _, m := range members {
+		switch {
+		case m.Role != "voter":
+		case m.ID == id:
+			wasHealthyVoter = m.Healthy
+		default:
+			remaining++
+		}
+	}
+	if !wasHealthyVoter || remaining >= 3 {
+		return ""
+	}
+	return fmt.Sprintf("%s was a healthy voter, and a cluster of %s tolerates no failure; to add it again, start it with an empty directory and --join",
+		output.Printable(id), output.Pluralize(remaining, "voter"))
 }
 
 func clusterTransferCommand() *cobra.Command {

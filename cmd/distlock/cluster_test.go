@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/doctor"
 )
 
 // TestStatusNamesSlowDisks checks the output and the error of cluster status. A member without a sync
@@ -67,6 +68,36 @@ func TestStatusNamesDifferences(t *testing.T) {
 		}
 		if err := clusterProblem(s); err != nil {
 			t.Errorf("%s: error = %v, want none", name, err)
+		}
+	}
+}
+
+func TestRemovalWarning(t *testing.T) {
+	members := []client.Member{
+		{ID: "n1", Role: "voter", Healthy: true}, {ID: "lost", Role: "voter"}, {ID: "n3", Role: "voter", Healthy: true},
+		{ID: "new", Role: "learner", Healthy: true}, {ID: "n5", Role: "voter", Healthy: true},
+	}
+	for _, c := range []struct {
+		members int
+		id      string
+		warns   bool
+	}{{4, "n3", true}, {4, "lost", false}, {4, "new", false}, {5, "n3", false}} {
+		if got := removalWarning(members[:c.members], c.id); (got != "") != c.warns {
+			t.Errorf("removing %s from %d members: warning = %q, want one: %t", c.id, c.members, got, c.warns)
+		}
+	}
+}
+
+// TestAdviceNamesTheCluster checks that doctor's commands do not go to the default cluster if it has examined another one.
+func TestAdviceNamesTheCluster(t *testing.T) {
+	report := &doctor.Report{Members: []client.Member{{ID: "n1"}}, Findings: []doctor.Finding{
+		{About: "n1", Result: doctor.Wrong, Do: "run distlock cluster remove n1", Run: "distlock lease revoke --owner a"},
+	}}
+	var out strings.Builder
+	showReport(&out, report, false, []string{"--context", "my test"})
+	for _, want := range []string{" --owner a --context 'my test'\n", "also need:\n  --context 'my test'\n"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("report lacks %q:\n%s", want, out.String())
 		}
 	}
 }

@@ -52,7 +52,7 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			err = r.Print(cmd.OutOrStdout(), report, func(w io.Writer) { showReport(w, report, r.Format == "wide") })
+			err = r.Print(cmd.OutOrStdout(), report, func(w io.Writer) { showReport(w, report, r.Format == "wide", r.connectionFlags()) })
 			switch {
 			case err != nil:
 			case report.Leader == "":
@@ -71,7 +71,8 @@ Exit codes:
 var resultLabels = map[doctor.Result]string{doctor.Fine: "healthy", doctor.Hint: "hint", doctor.Unseen: "skipped", doctor.Wrong: "PROBLEM"}
 
 // showReport prints the findings grouped by subject. If all is set, it includes passed checks.
-func showReport(w io.Writer, r *doctor.Report, all bool) {
+// flags are the connection flags that a suggested command needs to reach the same cluster.
+func showReport(w io.Writer, r *doctor.Report, all bool, flags []string) {
 	counts := make(map[doctor.Result]int)
 	var fine, order []string
 	by := make(map[string][]doctor.Finding)
@@ -103,10 +104,11 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 				writeWrapped(w, "           > ", output.Printable(f.Do))
 			}
 			if f.Run != "" { // not wrapped, so that it can be copied
-				fmt.Fprintln(w, "            ", f.Run)
+				fmt.Fprintln(w, "            ", strings.TrimSpace(f.Run+" "+pasteableWords(flags)))
 			}
 		}
 	}
+	showConnectionFlags(w, r, flags)
 	if len(fine) > 0 {
 		fmt.Fprintf(w, "healthy: %s\n", strings.Join(fine, ", "))
 	}
@@ -116,6 +118,14 @@ func showReport(w io.Writer, r *doctor.Report, all bool) {
 		leader = "leader " + output.Printable(r.Leader)
 	}
 	fmt.Fprintf(w, "%s, %s: %s, %s, %d skipped\n", output.Pluralize(len(r.Members), "member"), leader, output.Pluralize(counts[doctor.Wrong], "problem"), output.Pluralize(counts[doctor.Hint], "hint"), counts[doctor.Unseen])
+}
+
+// showConnectionFlags keeps the commands within the advice, such as cluster remove, from going to the default cluster.
+func showConnectionFlags(w io.Writer, r *doctor.Report, flags []string) {
+	suggestsCommand := func(f doctor.Finding) bool { return strings.Contains(f.Do, "distlock ") }
+	if len(flags) > 0 && len(r.Members) > 0 && slices.ContainsFunc(r.Findings, suggestsCommand) {
+		fmt.Fprintf(w, "suggested commands that contact this cluster also need:\n  %s\n", pasteableWords(flags))
+	}
 }
 
 // showVerdictCount says how many expectations were checked, unless the verdicts could not be read.

@@ -182,10 +182,16 @@ func lockCommandLine(verb, name string, token fence.Token, flags []string) strin
 	} else {
 		args = slices.Insert(args, 0, name)
 	}
-	for i := range args {
-		args[i] = pasteableWord(args[i])
+	return "distlock lock " + verb + " " + pasteableWords(args)
+}
+
+// pasteableWords joins arguments for a shell.
+func pasteableWords(args []string) string {
+	words := make([]string, len(args))
+	for i, arg := range args {
+		words[i] = pasteableWord(arg)
 	}
-	return "distlock lock " + verb + " " + strings.Join(args, " ")
+	return strings.Join(words, " ")
 }
 
 // connectionFlags returns the connection flags on the command line, which a suggested command

@@ -507,6 +507,9 @@ func (r *Report) evenVotersAdvice() string {
 			return "bring back " + m.ID + " or, if it is lost, run distlock cluster remove " + m.ID + " before you add a voter"
 		}
 	}
+	if r.voters() == 2 { // usual during a replacement; a removal would leave one copy of the data
+		return "add a third voter"
+	}
 	return "add a voter, or remove one with distlock cluster remove ID"
 }
 
@@ -558,7 +561,8 @@ func (values byMember) same() (string, bool) {
 func (r *Report) checkConsistency(servers map[string]*Server) {
 	for _, node := range slices.Sorted(maps.Keys(servers)) {
 		if s := servers[node].Status; s.Restored != nil && s.Restored.GraceRemaining > 0 {
-			r.add(Hint, Cluster, "restored", "wait, or free a lock whose old holder has stopped: distlock lock break NAME",
+			r.add(Hint, Cluster, "restored",
+				"wait, or free a lock whose old holder has stopped with distlock lock break NAME; run it only once, because a repetition breaks the next holder",
 				"no lock is granted for another %s, because the cluster was restored and clients of the old cluster may still hold them", s.Restored.GraceRemaining.Round(time.Second))
 			break
 		}

@@ -405,3 +405,22 @@ func TestLostVoterIsRemovedFirst(t *testing.T) {
 		}
 	}
 }
+
+// TestTwoVotersAreNotReduced covers the middle of a replacement, after the lost member has been removed.
+func TestTwoVotersAreNotReduced(t *testing.T) {
+	r := healthyReport()
+	r.Members = r.Members[:2]
+	if got, want := r.evenVotersAdvice(), "add a third voter"; got != want {
+		t.Errorf("advice = %q, want %q", got, want)
+	}
+}
+
+// TestGraceAdviceWarnsOfRepetition covers the only advised break that cannot name a token.
+func TestGraceAdviceWarnsOfRepetition(t *testing.T) {
+	r := healthyReport()
+	r.Servers[0].Status.Restored = &client.Restored{GraceRemaining: time.Minute}
+	r.checkConsistency(r.byNode())
+	if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return strings.Contains(f.Do, "run it only once") }) {
+		t.Errorf("findings = %+v, want a warning against repeating the break", r.Findings)
+	}
+}

@@ -14,8 +14,8 @@ const tokenHint = 7 * 24 * time.Hour
 // checkTokens reports the bearer tokens that expire soon, or that callers still present after their expiry.
 func (r *Report) checkTokens(node string, h *client.Health) {
 	for _, token := range h.Tokens {
-		do := fmt.Sprintf("give its callers a new one from 'distlock token new %[1]s --rotate --ttl TIME --out FILE', "+
-			"then run 'distlock token revoke %[1]s --old'; both need --tokens with the servers' file", token.Name)
+		do := fmt.Sprintf("unless 'distlock token ls' shows a newer one, create it with 'distlock token new %[1]s --rotate --ttl TIME --out FILE'. "+
+			"Once all callers have the newest, run 'distlock token revoke %[1]s --old'. These commands need --tokens with the servers' file", token.Name)
 		switch left := token.ExpiresAt.Sub(h.Time); {
 		case left <= 0:
 			r.add(Wrong, node, "tokens", do, "the token %s expired on %s, and callers that still present it are rejected", token.Name, formatDate(token.ExpiresAt))

@@ -25,6 +25,16 @@ func TestTokensAreNamed(t *testing.T) {
 	}
 }
 
+// TestRotationIsNotRepeated covers the time between the two steps, when doctor still reports the old token. After
+// a second rotation, --old would also revoke the token that the callers have just received.
+func TestRotationIsNotRepeated(t *testing.T) {
+	var r Report
+	r.checkTokens("n1", &client.Health{Tokens: []client.TokenExpiry{{Name: "ci"}}})
+	if got, want := fmt.Sprint(r.Findings), "unless 'distlock token ls' shows a newer one"; !strings.Contains(got, want) {
+		t.Errorf("findings = %s, want %q", got, want)
+	}
+}
+
 func TestClientCertificatesAreNamed(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	var r Report
