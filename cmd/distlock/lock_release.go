@@ -62,10 +62,14 @@ func breakCommand() *cobra.Command {
 		Use: "break NAME", Short: "End a hold immediately, without the holder's consent", Args: cmdline.ExactArgs("NAME"),
 		Long: `End a hold immediately. The holder is notified, and any lock-delay applies.
 A break also opens a closed lock, even if the hold has already ended.
+Standard error says whose hold ended, and who holds the lock now.
 
 The holder keeps working until it is notified, so prefer 'distlock lock recall'.
-Without --token, this also ends the lock's grace period after a restore.`,
-		Example: `  distlock lock break orders/42 --reason "host-7 is dead"`,
+
+Pass the --token that 'distlock lock get' shows. Without it, the command ends
+every current hold, so repeating it also ends the next holder's. Only a break
+without --token ends the lock's grace period after a restore.`,
+		Example: `  distlock lock break orders/42 --token 17 --reason "host-7 is dead"`,
 		RunE:    f.run(f.release),
 	}
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not prompt on a terminal when the break also frees other locks")
@@ -79,8 +83,11 @@ func recallCommand() *cobra.Command {
 		Long: `Ask a holder to release a lock. A holder that takes too long loses it.
 
 The deadline is never earlier than the end of the holder's current lease,
-because the holder may rely on that until it has heard of the recall.`,
-		Example: `  distlock lock recall orders/42 --within 1m --reason "new disks"`,
+because the holder may rely on that until it has heard of the recall.
+
+Pass the --token that 'distlock lock get' shows. Without it, the command recalls
+every current hold, so repeating it can also recall the next holder's.`,
+		Example: `  distlock lock recall orders/42 --token 17 --within 1m --reason "new disks"`,
 		RunE:    f.run(f.release),
 	}
 	cmdline.DurationVar(cmd.Flags(), &f.within, "within", "", defaultWithin, "how long the holder has to release the lock")
@@ -105,7 +112,7 @@ func (f *releaseFlags) check() error {
 	case isPlain && f.reason != "":
 		return cmdline.Usage("--reason requires --ask or --force")
 	case isPlain && !hasToken:
-		return cmdline.Usage("--token is required: pass the token that 'distlock lock get' shows, or use --ask to recall the lock or --force to break it")
+		return cmdline.Usage("--token is required: pass the token that 'distlock lock get' shows, and add --ask to recall that hold or --force to break it")
 	case hasToken && f.token == 0:
 		return cmdline.Usage("--token must be a fencing token, which is never 0")
 	case isPlain && f.by != "":
@@ -143,14 +150,9 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 		}
 		return err
 	}
-	released, verb := args, "released"
-	if cmd.Name() == "break" {
-		verb = "broke"
-	}
 	switch {
 	case f.force:
-		f.announceContext(fmt.Sprintf("breaking lock %q", name))
-		released, err = forceRelease(ctx, c, name, client.BreakRequest{Token: token, By: f.by, Reason: f.reason}, f.yes)
+		return f.forceRelease(cmd, c, name)
 	case f.outcome != "":
 		err = c.Admin().ReleaseWithOutcome(ctx, name, token, client.Outcome{Succeeded: f.outcome == "succeeded", Detail: f.detail})
 	default:
@@ -159,12 +161,7 @@ func (f *releaseFlags) release(cmd *cobra.Command, c *client.Client, args []stri
 	if err != nil {
 		return err
 	}
-	for _, name := range released {
-		fmt.Fprintf(out, "%s %s\n", verb, output.Printable(name))
-	}
-	if f.reason != "" {
-		warnIfReasonDropped(ctx, c, featurelevel.BreakReasons)
-	}
+	fmt.Fprintf(out, "released %s\n", output.Printable(name))
 	if f.outcome != "" && isBelowLevel(ctx, c, featurelevel.Outcomes) {
 		cmdline.Notify("the history did not get the outcome: upgrade every server to use --outcome")
 	}
@@ -204,32 +201,57 @@ func recallOutcome(ctx context.Context, c *client.Client, name string) string {
 	return fmt.Sprintf(": must be released within %s", output.Duration(left))
 }
 
-// forceRelease breaks the hold with r.Token, or all holds on the lock if that is 0, and
-// returns the locks that were freed. Breaking a hold on several locks frees all of them, so it
-// prompts first unless confirmed is set. It fails if all the holds had already ended.
-func forceRelease(ctx context.Context, c *client.Client, name string, r client.BreakRequest, confirmed bool) ([]string, error) {
-	plan, err := planBreak(ctx, c, name, r.Token)
-	switch {
-	case err != nil || confirmed:
-	case plan.partial:
-		err = confirm(ctx, "this breaks holds that may include other locks")
-	case len(plan.names) > 1:
-		err = confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(plan.owners, ", "), output.QuoteNames(plan.names)))
+// forceRelease breaks the hold that --token names, or all holds on the lock, and prints the locks
+// that were freed. It fails if all the holds had already ended.
+func (f *releaseFlags) forceRelease(cmd *cobra.Command, c *client.Client, name string) error {
+	ctx := cmd.Context()
+	f.announceContext(fmt.Sprintf("breaking lock %q", name))
+	plan, err := planBreak(ctx, c, name, fence.Token(f.token))
+	if err == nil && !f.yes {
+		err = plan.confirm(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	broken := false
-	for _, r.Token = range plan.tokens {
-		if err = c.Admin().Break(ctx, name, r); err != nil && !errors.Is(err, client.ErrNotHeld) {
-			return nil, err
+	broken, err := breakHolds(ctx, c, name, plan.tokens, client.BreakRequest{By: f.by, Reason: f.reason})
+	if err != nil {
+		if len(broken) > 0 {
+			cmdline.Notify("%s", describeBreak(plan.before, broken))
 		}
-		broken = broken || err == nil
+		if ctx.Err() != nil {
+			cmdline.Notify("the interrupted request may still have ended a hold; check with: %s", lockCommandLine("get", name, 0, f.connectionFlags()))
+		}
+		return err
 	}
-	if !broken {
+	verb := "released"
+	if cmd.Name() == "break" {
+		verb = "broke"
+	}
+	for _, name := range plan.names {
+		fmt.Fprintf(cmd.OutOrStdout(), "%s %s\n", verb, output.Printable(name))
+	}
+	reportBreak(ctx, c, name, plan, broken)
+	if f.reason != "" {
+		warnIfReasonDropped(ctx, c, featurelevel.BreakReasons)
+	}
+	return nil
+}
+
+// breakHolds breaks one hold after another, and returns the tokens of those that it has broken,
+// even with an error. It skips holds that have ended, unless all of them have.
+func breakHolds(ctx context.Context, c *client.Client, name string, tokens []fence.Token, r client.BreakRequest) (broken []fence.Token, err error) {
+	for _, r.Token = range tokens {
+		err = c.Admin().Break(ctx, name, r)
+		if err == nil {
+			broken = append(broken, r.Token)
+		} else if !errors.Is(err, client.ErrNotHeld) {
+			return broken, err
+		}
+	}
+	if len(broken) == 0 {
 		return nil, err
 	}
-	return plan.names, nil
+	return broken, nil
 }
 
 // breakPlan describes what forceRelease is about to do.
@@ -240,17 +262,33 @@ type breakPlan struct {
 	names   []string // locks that will be freed
 	owners  []string // owners of the holds that cover several locks
 	partial bool     // names may be incomplete, because the server truncates long lists of holds
+
+	before       client.LockInfo // the lock before the break
+	isUnreadable bool            // the caller may not read the lock, so before is empty
+}
+
+// confirm prompts if the break may free other locks, because a hold on several locks ends as a whole.
+func (p breakPlan) confirm(ctx context.Context) error {
+	switch {
+	case p.partial:
+		return confirm(ctx, "this breaks holds that may include other locks")
+	case len(p.names) > 1:
+		return confirm(ctx, fmt.Sprintf("this breaks the hold of %s on %s", strings.Join(p.owners, ", "), output.QuoteNames(p.names)))
+	}
+	return nil
 }
 
 func planBreak(ctx context.Context, c *client.Client, name string, token fence.Token) (breakPlan, error) {
 	plan := breakPlan{tokens: []fence.Token{token}, names: []string{name}}
 	k, err := c.Get(ctx, name)
 	if errors.Is(err, client.ErrDenied) { // the caller may be allowed to break but not to read
+		plan.isUnreadable = true
 		return plan, nil
 	}
 	if err != nil {
 		return plan, err
 	}
+	plan.before = k
 	var listed []fence.Token
 	for _, h := range k.Holders {
 		if token != 0 && h.Token != token {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock/client"
@@ -140,11 +141,20 @@ func (r *runner) waitWhileClosed(c *client.Client, lock *client.Lock, granted ti
 		case sig := <-r.signals:
 			if !ignorable(sig) {
 				left = max(r.holdAtLeast-time.Since(granted), 0)
-				cmdline.Notify("%s closed for another %s; use 'distlock lock break' to end that early", lockSubject(lock), output.Duration(left))
+				cmdline.Notify("%s closed for another %s; to end that early, run: %s", lockSubject(lock), output.Duration(left), r.openCommands(lock))
 				return
 			}
 		}
 	}
+}
+
+// openCommands returns a command line that opens the locks of a released hold. A break opens only the lock that it names.
+func (r *runner) openCommands(lock *client.Lock) string {
+	var commands []string
+	for _, name := range lock.Names() {
+		commands = append(commands, lockCommandLine("break", name, lock.Token(), r.connectionFlags()))
+	}
+	return strings.Join(commands, "; ")
 }
 
 // awaitOpening reports whether a lock has opened. It gives up when ctx is done, or if it may not read the lock.

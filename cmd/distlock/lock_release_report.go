@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock/fence"
+)
+
+const (
+	// maxNamedHolders is how many holders of a shared lock a notice names.
+	maxNamedHolders = 3
+	// stateTimeout limits the read after a break, which has already succeeded.
+	stateTimeout = 3 * time.Second
+)
+
+// reportBreak says what the breaks of the given tokens ended, and who holds the lock now. The server's
+// response has neither, so both come from reads before and after the break.
+func reportBreak(ctx context.Context, c *client.Client, name string, plan breakPlan, broken []fence.Token) {
+	if plan.isUnreadable { // the server would audit a second denial
+		cmdline.Notify("cannot show the holders of lock %q, because you may not read it", name)
+		return
+	}
+	cmdline.Notify("%s", describeBreak(plan.before, broken))
+	readCtx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+	switch k, err := c.Get(readCtx, name); {
+	case err == nil:
+		cmdline.Notify("lock %q is now %s", name, describeLockState(k))
+	case ctx.Err() == nil:
+		cmdline.Notify("failed to check who holds lock %q now: %s", name, cmdline.ErrorLine(err))
+	}
+}
+
+// describeBreak says what successful breaks did to a lock in the given state. The token 0 stands for every holder.
+func describeBreak(before client.LockInfo, broken []fence.Token) string {
+	token := broken[0]
+	ended := slices.DeleteFunc(slices.Clone(before.Holders), func(h client.Holder) bool {
+		return token != 0 && !slices.Contains(broken, h.Token)
+	})
+	count := len(ended)
+	if token == 0 {
+		count = before.HolderCount
+	}
+	isLastGrant := token == 0 || before.LastToken == 0 || token == before.LastToken
+	opened := "opened the lock, which was closed for another " + output.Duration(before.MinHoldRemaining)
+	switch {
+	case count > 1:
+		return fmt.Sprintf("ended %d holds: %s", count, listHolders(ended, count))
+	case count == 1 && before.MinHoldRemaining > 0:
+		return fmt.Sprintf("ended the hold of %s, and %s", listHolders(ended, count), opened)
+	case count == 1:
+		return "ended the hold of " + listHolders(ended, count)
+	case before.HolderCount > len(before.Holders):
+		return fmt.Sprintf("the hold with token %d has ended; its owner is unknown, because the server lists only %d holders", token, len(before.Holders))
+	case token == 0 && before.Grace:
+		return "no client of this cluster held the lock; ended its grace period"
+	case before.HolderCount == 0 && before.MinHoldRemaining > 0 && isLastGrant:
+		return "no client held the lock; " + opened
+	case token == 0:
+		return "the lock had no holder just before the break; 'distlock lock history' shows whether a new hold ended"
+	}
+	return fmt.Sprintf("the hold with token %d had already ended", token) // the server treats the same --by as a retry
+}
+
+// describeLockState completes the sentence "the lock is ...".
+func describeLockState(k client.LockInfo) string {
+	state := "free"
+	switch {
+	case k.HolderCount > 1:
+		state = fmt.Sprintf("held by %d clients: %s", k.HolderCount, listHolders(k.Holders, k.HolderCount))
+	case k.HolderCount == 1:
+		state = "held by " + listHolders(k.Holders, 1)
+	case k.Grace:
+		state = fmt.Sprintf(graceText, output.Duration(k.DelayRemaining))
+	case k.DelayRemaining > 0:
+		state = describeDelay(k.DelayRemaining, k.MinHoldRemaining)
+	}
+	if k.WaiterCount > 0 {
+		state += ", with " + output.Pluralize(k.WaiterCount, "waiter")
+	}
+	return state
+}
+
+// listHolders names the first few of count holders.
+func listHolders(listed []client.Holder, count int) string {
+	var parts []string
+	for _, h := range listed[:min(len(listed), maxNamedHolders)] {
+		parts = append(parts, fmt.Sprintf("%s (token %d, since %s)", holderName(h), h.Token, cmdline.LocalTime(h.Since)))
+	}
+	text := strings.Join(parts, ", ")
+	if more := count - len(parts); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
