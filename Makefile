@@ -105,7 +105,7 @@ test-cli: ## test the commands, including distlock run
 	$(GO) test -tags full ./cmd/... ./internal/cli/... $(SUITE)/run
 
 .PHONY: test-manual
-test-manual: ## run the manual's examples, and check its links and its lists of flags, metrics and methods
+test-manual: ## run the manual's examples, and check its links and its lists of flags, metrics and methods (needs jq)
 	$(GO) test -tags full $(SUITE)/manual
 
 ##@ Other checks and upkeep
