@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -117,6 +118,9 @@ func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []s
 	if err := f.confirm(ctx, found); err != nil {
 		return err
 	}
+	// Free the locks of the revoked leases even if the terminal or the output's reader goes away.
+	ctx, hungUp := cmdline.CancelOnSignal(ctx, syscall.SIGHUP)
+	cmdline.CatchSIGPIPE()
 	b := &bulk.Revocation{Client: c, Request: f.bulkRequest(), Timeout: f.timeout}
 	stopProgress := showProgress(b, found.leases)
 	// List the leases again, because the preview's IDs belong to other leases if the cluster has been replaced during the prompt.
@@ -125,7 +129,7 @@ func (f *revokeFlags) revokeMatching(cmd *cobra.Command, c *client.Client, _ []s
 	count := fmt.Sprintf("%d of %s", b.Revoked.Load(), output.Pluralize(found.leases, "lease"))
 	if err != nil {
 		cmdline.Notify("stopped after revoking at least %s; run the command again to revoke the rest", count)
-		return err
+		return cmdline.ExitBySignal(hungUp(), err)
 	}
 	fmt.Fprintln(out, "revoked", count)
 	if found.waits > 0 {
@@ -204,7 +208,7 @@ func (f *revokeFlags) reportClosedLocks(ctx context.Context, c *client.Client, h
 		}
 	}
 	if n > 0 {
-		cmdline.Notify("a minimum hold time keeps %s closed for up to %s, such as %q; wait, or open each with: distlock lock break NAME",
+		cmdline.Notify("a minimum hold time keeps %s closed for up to %s, such as %q; wait, or open each with the command that distlock lock why NAME prints",
 			output.Pluralize(n, "lock"), output.Duration(longest.MinHoldRemaining), longest.Name)
 		cmdline.Notify("list closed locks with: %s", strings.TrimSpace("distlock lock ls --mode free "+byPrincipal.String()))
 	}
