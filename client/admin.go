@@ -262,6 +262,9 @@ func healthOf(r *pb.HealthResponse) Health {
 				Of: c.GetOf(), Used: c.GetUsed(), Principal: c.GetPrincipal(), Owner: c.GetOwner(), OwnerIsPrefix: c.GetOwnerIsPrefix(), Address: c.GetAddress(),
 			}
 		}),
+		FailedReloads: mapSlice(r.GetFailedReloads(), func(f *pb.FailedReload) FailedReload {
+			return FailedReload{What: f.GetWhat(), Error: f.GetError(), PreventsStart: f.GetPreventsStart()}
+		}),
 		Mistakes:     r.GetMistakes(),
 		Caps:         mapSlice(r.GetCaps(), capReached),
 		RefusedLocks: mapSlice(r.GetRefusedLocks(), refusals), RefusedPrincipals: mapSlice(r.GetRefusedPrincipals(), refusals),

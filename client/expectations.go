@@ -12,7 +12,7 @@ import (
 
 // Verdict says whether one of the operator's expectations is met, and why.
 type Verdict struct {
-	Kind  string // "lock", "prefix" or "member"
+	Kind  string // "lock", "prefix", "group", "member" or "file"
 	Name  string
 	Rules string // what is expected, in words
 	// Declared is false for what is wrong by any definition, which is listed only while it is unmet.

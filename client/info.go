@@ -322,6 +322,14 @@ type Health struct {
 	Consumers []Consumer
 	// ClientCertificates has up to 16 that are in use although they expire soon or have expired.
 	ClientCertificates []CertificateExpiry
+	FailedReloads      []FailedReload
+}
+
+// FailedReload describes files that a server has rejected, and that have not been corrected since.
+type FailedReload struct {
+	What          string // such as "policy" or "expectations"
+	Error         string
+	PreventsStart bool // the server would refuse to start with these files
 }
 
 // Consumer is a principal that uses much of a resource. Clients without authentication have an Owner

@@ -213,8 +213,13 @@ func (h Health) MarshalJSON() ([]byte, error) {
 		field{"digestBegun", h.DigestBegun}, listField("usage", h.Usage), pointerField("disk", h.Disk), listField("certificates", h.Certificates), field{"diskTrouble", h.DiskTrouble},
 		listField("issuers", h.Issuers), listField("caps", h.Caps), listField("refusedLocks", h.RefusedLocks), listField("refusedPrincipals", h.RefusedPrincipals),
 		listField("mistakes", h.Mistakes), listField("tokens", h.Tokens), listField("consumers", h.Consumers),
-		listField("clientCertificates", h.ClientCertificates),
+		listField("clientCertificates", h.ClientCertificates), listField("failedReloads", h.FailedReloads),
 	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (f FailedReload) MarshalJSON() ([]byte, error) {
+	return object(field{"what", f.What}, field{"error", f.Error}, field{"preventsStart", f.PreventsStart})
 }
 
 // MarshalJSON implements json.Marshaler, using the API's JSON format.

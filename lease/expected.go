@@ -66,8 +66,15 @@ func (s *Store) Expect(subjects []Subject, elections map[string]bool) {
 	s.expected.Store(&expected{subjects, newSubjectIndex(subjects), elections})
 }
 
-// hasLock reports whether a lock has an expectation of its own. e may be nil.
-func (e *expected) hasLock(name string) bool { return e != nil && e.index.locks[name] }
+// SetJudged sets the locks whose runs an expectation judges, for GroupStatus.IsExpected. Any goroutine may call it.
+func (s *Store) SetJudged(locks map[string]bool) { s.judged.Store(&locks) }
+
+func (s *Store) judgedLocks() map[string]bool {
+	if locks := s.judged.Load(); locks != nil {
+		return *locks
+	}
+	return nil
+}
 
 // hasStandby reports whether a waiting call is a candidate in an election. e may be nil.
 func (e *expected) hasStandby(c *call) bool {

@@ -89,7 +89,7 @@ type GroupStatus struct {
 	LastSuccess            int64                    // likewise, for a release that reported success
 	Workers, Unowned       int                      // members of the groups that divide items, and their items without a holder
 	Failing                map[division.Failure]int // their items whose function keeps failing
-	// IsExpected means that the group's prefix has an expectation, or that its locks do: at least one, and each that is held or was released last.
+	// IsExpected means that expectations judge the runs of the group's locks: of at least one, and of each that is held or was released last.
 	IsExpected bool
 }
 
@@ -111,15 +111,15 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 
 func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 	all := make([]GroupStatus, len(s.groups.prefixes)+1)
-	expected := s.expected.Load()
-	hasUnexpected := make([]bool, len(all)) // by group: a lock without an expectation is held
+	judged := s.judgedLocks()
+	hasUnexpected := make([]bool, len(all)) // by group: a lock that is not judged is held
 	var list []int
 	var divided []string // the held locks that may belong to a group of workers
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]
 		for _, name := range names {
 			list = s.groups.appendGroup(list, name)
-			if expected != nil && granted && !expected.hasLock(name) {
+			if len(judged) > 0 && granted && !judged[name] {
 				hasUnexpected[s.groups.groupOf(name)] = true
 			}
 			if granted && division.MayBeInGroup(name) {
@@ -144,27 +144,21 @@ func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 		status.Unowned += census.Unowned()
 		status.countFailing(view, name)
 	}
-	if expected != nil {
-		s.markExpected(all, expected, hasUnexpected)
-	}
+	s.markExpected(all, judged, hasUnexpected)
 	return all
 }
 
-// markExpected sets IsExpected. A shorter prefix does not count, because its rule says nothing about the jobs below it.
-func (s *Store) markExpected(all []GroupStatus, expected *expected, hasUnexpected []bool) {
+// markExpected sets IsExpected.
+func (s *Store) markExpected(all []GroupStatus, judged map[string]bool, hasUnexpected []bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, subject := range expected.subjects {
-		group := s.groups.groupOf(subject.Name)
+	for name := range judged {
+		group := s.groups.groupOf(name)
 		if group == len(s.groupLocks) {
 			continue
 		}
 		released := s.groupLocks[group].unexpected
-		hasOthers := hasUnexpected[group] || (released != "" && !expected.hasLock(released))
-		isWholeGroup := subject.IsPrefix && subject.Name == s.groups.prefixes[group]
-		if isWholeGroup || (!subject.IsPrefix && !hasOthers) {
-			all[group].IsExpected = true
-		}
+		all[group].IsExpected = !hasUnexpected[group] && (released == "" || judged[released])
 	}
 }
 

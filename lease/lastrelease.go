@@ -56,14 +56,14 @@ type groupLocks struct {
 	hasExact   bool   // the one whose name is the prefix
 	below      string // the first whose name continues with a slash, or ""
 	beside     string // the first whose name continues with anything else, or ""
-	unexpected string // the last one that had no expectation, or ""
+	unexpected string // the last one whose runs no expectation judged, or ""
 }
 
 func (s *Store) recordName(group int, name string) {
 	if group == len(s.groupLocks) {
 		return
 	}
-	if !s.expected.Load().hasLock(name) {
+	if !s.judgedLocks()[name] {
 		s.groupLocks[group].unexpected = name
 	}
 	switch seen, rest := &s.groupLocks[group], name[len(s.groups.prefixes[group]):]; {

@@ -17,6 +17,8 @@ type Ledger struct {
 	Records []Record `json:"records,omitempty"`
 	// Expiries has the locks whose latest runs expired, whether or not they have an expectation.
 	Expiries map[string]Latest `json:"expiries,omitempty"`
+	// Newer has the names in the newer table of expiries, so that a restored member forgets the same ones as the others.
+	Newer []string `json:"newer,omitempty"`
 }
 
 // Latest holds the stamps of the last three occurrences, newest first.
@@ -24,7 +26,7 @@ type Latest [3]int64
 
 func (l Latest) with(stamp int64) Latest { return Latest{stamp, l[0], l[1]} }
 
-// Record describes a subject since it was first expected. A prefix has only Since and Minutes.
+// Record describes a subject since it was first expected. A prefix has only Since, Minutes and Last.Ended, which any hold sets.
 type Record struct {
 	Subject
 	Since       int64   `json:"since"`
@@ -91,13 +93,14 @@ type ledger struct {
 // Ledger returns a copy of the ledger, with the records sorted by name.
 func (s *Store) Ledger() Ledger {
 	s.mu.RLock()
-	out := Ledger{Expiries: make(map[string]Latest)}
+	out := Ledger{Expiries: make(map[string]Latest), Newer: slices.Collect(maps.Keys(s.ledger.expiries))}
 	maps.Copy(out.Expiries, s.ledger.olderExpiries)
 	maps.Copy(out.Expiries, s.ledger.expiries)
 	for _, r := range s.ledger.records {
 		out.Records = append(out.Records, *r)
 	}
 	s.mu.RUnlock()
+	slices.Sort(out.Newer)
 	slices.SortFunc(out.Records, func(a, b Record) int { return a.compare(b.Subject) })
 	return out
 }
@@ -118,9 +121,13 @@ func (s *Store) RestoreLedger(saved Ledger) {
 	for _, r := range saved.Records {
 		records[r.Subject] = &r
 	}
+	newer := make(map[string]Latest)
+	for _, name := range saved.Newer {
+		newer[name] = saved.Expiries[name]
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ledger = ledger{records: records, index: newSubjectIndex(slices.Collect(maps.Keys(records))), olderExpiries: saved.Expiries}
+	s.ledger = ledger{records: records, index: newSubjectIndex(slices.Collect(maps.Keys(records))), expiries: newer, olderExpiries: saved.Expiries}
 }
 
 // recordsExactly reports whether the last list in the log has these subjects.
@@ -226,6 +233,8 @@ func (g *ledger) record(e *Event) {
 			if isRun {
 				r.Current = Run{Owner: e.Owner, Began: e.Stamp}
 			}
+		case subject.IsPrefix:
+			r.Last.Ended = e.Stamp
 		case isRun:
 			r.endRun(e)
 		}

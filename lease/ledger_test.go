@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,6 +60,37 @@ func TestLedgerIsBounded(t *testing.T) {
 			t.Errorf("the ledger has %d records and %d expiries, want %d and one or two generations", len(l.Records), len(l.Expiries), 2*MaxSubjects)
 		}
 	})
+}
+
+func endRun(g *ledger, name string, cause machine.EndCause) {
+	g.countExpiries(&Event{Locks: []machine.HeldLock{{Name: name}}, Cause: cause, Stamp: 1})
+}
+
+func TestRestartKeepsTheTablesOfExpiries(t *testing.T) {
+	running, restarted := NewStore(0), NewStore(0)
+	for i := range 5 * expiriesPerGeneration {
+		endRun(&running.ledger, fmt.Sprint(i), machine.EndExpired)
+		endRun(&restarted.ledger, fmt.Sprint(i), machine.EndExpired)
+		if i%700 == 0 {
+			restarted.RestoreLedger(restarted.Ledger())
+			if got, want := restarted.Ledger(), running.Ledger(); !reflect.DeepEqual(got, want) {
+				t.Fatalf("after %d expiries, a restarted member has %d, and another %d", i+1, len(got.Expiries), len(want.Expiries))
+			}
+		}
+	}
+}
+
+func TestReleaseClearsBothTablesOfExpiries(t *testing.T) {
+	s := NewStore(0)
+	for i := range expiriesPerGeneration + 1 {
+		endRun(&s.ledger, fmt.Sprint(i), machine.EndExpired)
+	}
+	for _, name := range []string{"0", fmt.Sprint(expiriesPerGeneration)} {
+		endRun(&s.ledger, name, machine.EndReleased)
+		if latest, isListed := s.Ledger().Expiries[name]; isListed {
+			t.Errorf("after its release, lock %s has the expiries %v", name, latest)
+		}
+	}
 }
 
 // countingLog counts the batches that are proposed.
@@ -124,24 +156,24 @@ func TestStandbyIsNotTheLongestWait(t *testing.T) {
 
 func TestGroupIsExpectedUnlessItHasOtherLocks(t *testing.T) {
 	s := storeWithGroups("jobs/", "orders/", "orders/report/")
-	want := func(when string, jobs, orders bool) {
+	want := func(when string, jobs bool) {
 		t.Helper()
-		if all := s.GroupStatus(time.Time{}); all[0].IsExpected != jobs || all[1].IsExpected != orders || all[2].IsExpected || all[3].IsExpected {
-			t.Errorf("%s: groups = %+v, want %t, %t, and no others", when, all, jobs, orders)
+		if all := s.GroupStatus(time.Time{}); all[0].IsExpected != jobs || all[1].IsExpected || all[2].IsExpected || all[3].IsExpected {
+			t.Errorf("%s: groups = %+v, want %t, and no others", when, all, jobs)
 		}
 	}
-	want("without a file", false, false)
-	subjects := []Subject{{Name: "jobs/a"}, {Name: "ungrouped"}, {Name: "orders/", IsPrefix: true}}
-	s.Expect(subjects, nil)
+	want("without a file", false)
+	s.Expect([]Subject{{Name: "jobs/a"}, {Name: "jobs/b"}, {Name: "orders/", IsPrefix: true}, {Name: "orders/report/a"}}, nil)
+	s.SetJudged(map[string]bool{"jobs/a": true, "ungrouped": true})
 	releaseAt(s, "jobs/a", 1)
 	releaseAt(s, "orders/eu/1", 2)
-	want("with expectations", true, true)
+	want("with expectations", true)
 	releaseAt(s, "jobs/b", 3)
-	want("after another job", false, true)
-	s.Expect(append(subjects, Subject{Name: "jobs/b"}), nil)
-	want("once that is expected", true, true)
+	want("after another job", false)
+	s.SetJudged(map[string]bool{"jobs/a": true, "jobs/b": true})
+	want("once that is judged", true)
 	s.Apply(machine.Batch{Commands: []machine.Command{&machine.Acquire{Request: 9, Names: []string{"jobs/c"}, Mode: machine.Exclusive, TTL: 1}}})
-	want("while a third runs", false, true)
+	want("while a third runs", false)
 }
 
 // BenchmarkLedger measures a grant and its release, which match one of the prefixes if there are any.

@@ -29,7 +29,9 @@ type Store struct {
 	groupLocks    []groupLocks // by group, except the one for all other locks
 
 	ledger   ledger
-	expected atomic.Pointer[expected] // nil without a file of expectations
+	expected atomic.Pointer[expected]        // nil without a file of expectations
+	judged   atomic.Pointer[map[string]bool] // see SetJudged; may be nil
+	workers  workerGroups
 
 	groupScan sharedScan[[]GroupStatus]
 	ownerScan sharedScan[map[capKey][]OwnerUsage]
@@ -64,7 +66,7 @@ func (s *Store) Subscribe(subscriber Subscriber) {
 // 0 with a persistent log. Otherwise use a number that increases across restarts, such as
 // microseconds since 1970.
 func NewStore(base uint64) *Store {
-	s := &Store{machine: machine.New(base), oldest: base + 1}
+	s := &Store{machine: machine.New(base), oldest: base + 1, workers: make(workerGroups)}
 	s.level.Store(uint32(s.machine.Level()))
 	return s
 }
@@ -78,6 +80,7 @@ func (s *Store) Apply(b machine.Batch) machine.Outcome {
 	if len(out.Events) == 0 {
 		return out
 	}
+	s.workers.apply(s.machine, out.Events, b.Stamp)
 	events := out.Events
 	if cap(events) > 2*len(events) { // a mostly rejected batch: do not retain the unused capacity
 		events = slices.Clone(events)
@@ -160,9 +163,10 @@ func (s *Store) Tidy() {
 // Restore replaces the store's contents with a machine read from a snapshot. The log calls it,
 // never concurrently with Apply.
 func (s *Store) Restore(m *machine.Machine) {
+	workers := findWorkerGroups(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.machine = m
+	s.machine, s.workers = m, workers
 	s.level.Store(uint32(m.Level()))
 	s.recent, s.oldest = nil, m.Revision()+1
 	s.waiting.wakeAll()

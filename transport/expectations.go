@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/expect"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -21,6 +22,9 @@ func (s *lockService) Expectations(ctx context.Context, _ *pb.ExpectationsReques
 	}
 	out := &pb.ExpectationsResponse{}
 	for _, v := range s.cfg.Verdicts() {
+		if v.Kind == expect.KindFile && !c.mayReadAll("") { // the error may quote any entry
+			v.Reason = "the leader has rejected it, so entries may be missing or out of date; an operator sees why with distlock doctor"
+		}
 		if c.maySee(v) {
 			out.Verdicts = append(out.Verdicts, verdictProto(v))
 		}
@@ -32,12 +36,19 @@ func (s *lockService) Expectations(ctx context.Context, _ *pb.ExpectationsReques
 // maySee reports whether the caller may read every lock that a verdict is about.
 func (c *caller) maySee(v expect.Verdict) bool {
 	switch v.Kind {
-	case expect.KindMember:
-		return true // as in Status
+	case expect.KindMember, expect.KindFile: // these concern every caller
+		return true
 	case expect.KindPrefix:
-		return slices.ContainsFunc(c.rights.Allowed(auth.Read), func(p auth.Pattern) bool { return p.Prefix && p.Matches(v.Name) })
+		return c.mayReadAll(v.Name)
+	case expect.KindGroup:
+		return c.mayReadAll(division.Group(v.Name).ItemLock("")) && c.mayReadAll(v.Name+division.WorkersInfix)
 	}
 	return c.rights.May(auth.Read, v.Name)
+}
+
+// mayReadAll reports whether the caller may read every lock under a prefix.
+func (c *caller) mayReadAll(prefix string) bool {
+	return slices.ContainsFunc(c.rights.Allowed(auth.Read), func(p auth.Pattern) bool { return p.Prefix && p.Matches(prefix) })
 }
 
 func verdictProto(v expect.Verdict) *pb.Verdict {

@@ -16,19 +16,25 @@ func expectationsCommand() *cobra.Command {
 	r := &remote{}
 	return r.addOutput(&cobra.Command{
 		Use: "expectations", Short: "Check that jobs, elections and services are healthy", Args: cmdline.NoArgs,
-		Long: `Show whether each expectation is met, and why, with unmet ones first. A member
-that is down and a lock that keeps expiring are listed too, even without any
-expectation. You see only the locks that you may read.
+		Long: `Show whether each expectation is met, and why, with unmet ones first. Even
+without any expectation, it lists a member that is down, a lock that keeps
+expiring, and divided items that fail or have no owner. You see only the locks
+that you may read.
 
 Expectations are in the file that 'distlock serve --expectations' names:
 
   - lock: jobs/report      # a scheduled job
     succeeds-every: 26h
+    during: Mon-Fri Europe/Berlin
     runs-at-most: 2h
+    never-fails: true
   - lock: scheduler        # an election, or a service that runs once
     vacant-at-most: 1m
   - prefix: orders/        # a service's locks
     refused-at-most: 5%
+    waits-at-most: 1m
+  - group: tenants         # workers that divide items
+    vacant-at-most: 2m
 
 Exit codes:
   0  no row is unmet
@@ -72,12 +78,14 @@ func showVerdicts(w io.Writer, verdicts []client.Verdict) {
 		rows = append(rows, []string{status, verdictName(v), v.Rules, v.Reason})
 	}
 	if len(rows) == 0 {
-		fmt.Fprintln(w, "No member is down, and no lock keeps expiring. Nothing else was checked.")
+		fmt.Fprintln(w, "No member is down, no lock keeps expiring, and no divided item is failing or unowned.\nNothing else was checked.")
 	} else {
 		output.WriteTable(w, verdictColumns, rows)
 	}
 	if declared == 0 {
-		fmt.Fprint(w, "\n"+noExpectationsAdvice)
+		if hasBadFile := len(verdicts) > 0 && verdicts[0].Kind == "file"; !hasBadFile {
+			fmt.Fprint(w, "\n"+noExpectationsAdvice)
+		}
 		return
 	}
 	fmt.Fprintf(w, "%d of %s met", met, output.Pluralize(declared, "expectation"))
@@ -96,13 +104,13 @@ func countDeclared(verdicts []client.Verdict) (n int) {
 	return n
 }
 
-// verdictName distinguishes a prefix and a member from a lock of the same name.
+// verdictName distinguishes the other kinds from a lock of the same name.
 func verdictName(v client.Verdict) string {
 	switch v.Kind {
 	case "prefix":
 		return v.Name + "*"
-	case "member":
-		return "member " + v.Name
+	case "member", "group", "file":
+		return v.Kind + " " + v.Name
 	}
 	return v.Name
 }

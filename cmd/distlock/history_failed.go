@@ -127,6 +127,9 @@ func (v failedView) footer(summary historyResult, isEmpty bool) (text string) {
 	if len(v.folded) > 0 {
 		text += "a row with * shows the latest of its locks; to list them all, pass its prefix or -o wide\n"
 	}
+	if !isEmpty {
+		text += "to have a job checked, see 'distlock expectations'\n"
+	}
 	if !summary.sinceTooEarly {
 		text += fmt.Sprintf("the list of %s is complete since %s\n", output.Printable(summary.NodeID), cmdline.LocalTime(summary.Since))
 	}

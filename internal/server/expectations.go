@@ -2,23 +2,24 @@ package server
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/metrics"
-	"github.com/distlock/distlock/lease/machine"
 )
 
-// expectationsFile returns the file of expectations, for loading and reloading.
-func (s *Server) expectationsFile() *reloadable {
-	return &reloadable{name: "expectations", what: "expectations", files: []string{s.cfg.Expectations}, read: func() error {
+// newExpectationsFile returns the file of expectations, for loading and reloading.
+func (s *Server) newExpectationsFile() *reloadable {
+	return &reloadable{name: "expectations", what: "expectations", files: []string{s.cfg.Expectations}, isOptional: true, read: func() error {
 		list, err := expect.Load(s.cfg.Expectations)
 		if err != nil {
 			return err
 		}
 		s.expectations.Store(&list)
 		if s.store != nil { // otherwise open passes them on
-			s.store.Expect(expect.Subjects(list))
+			expect.Install(list, s.store)
 		}
 		return nil
 	}}
@@ -36,30 +37,36 @@ func (s *Server) expected() []expect.Expectation {
 func (s *Server) expectationsDigest() []byte {
 	var entries []string
 	for _, e := range s.expected() {
-		entries = append(entries, fmt.Sprintf("%t %q %s", e.IsPrefix, e.Name, e.Rules()))
+		entries = append(entries, fmt.Sprintf("%t %q %s", e.Subject().IsPrefix, e.Subject().Name, e.Rules()))
 	}
 	return auth.DigestSet(entries)
 }
 
 // verdicts judges the expectations. Only the leader's result counts, because another member may be cut off.
 func (s *Server) verdicts() []expect.Verdict {
-	facts := expect.Facts{Ledger: s.store.Ledger(), Now: s.cfg.Clock.Now(), IsRecording: s.store.Level() >= machine.LevelAnnotations}
+	facts := expect.Observe(s.store, s.cfg.Clock.Now())
 	if s.replica != nil {
 		facts.Unreachable = s.replica.Unreachable()
+	}
+	if s.expectationsFile != nil {
+		facts.FileErr, facts.IsFileLoaded = s.expectationsFile.reportedErr(), s.expectations.Load() != nil
 	}
 	return expect.Judge(s.expected(), facts)
 }
 
-// verdictMetrics returns the declared verdicts. The locks that keep expiring share one entry without a name, because anyone
+// verdictMetrics returns the declared verdicts. The others share an entry without a name for each kind, because anyone
 // can read the metrics. Members have a metric of their own.
 func (s *Server) verdictMetrics() (list []metrics.Verdict) {
-	expiring := metrics.Verdict{Kind: expect.KindLock}
+	unnamed := map[string]string{expect.KindLock: ""} // causes, by kind
 	for _, v := range s.verdicts() {
 		if v.IsDeclared {
 			list = append(list, metrics.Verdict{Kind: v.Kind, Name: v.Name, Cause: v.Cause})
-		} else if v.Cause == expect.CauseExpiring {
-			expiring.Cause = v.Cause
+		} else if v.Kind != expect.KindMember && unnamed[v.Kind] == "" {
+			unnamed[v.Kind] = v.Cause
 		}
 	}
-	return append(list, expiring)
+	for _, kind := range slices.Sorted(maps.Keys(unnamed)) {
+		list = append(list, metrics.Verdict{Kind: kind, Cause: unnamed[kind]})
+	}
+	return list
 }

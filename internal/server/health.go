@@ -65,7 +65,7 @@ func isNearLimit(l metrics.Limit) bool { return l.Most > 0 && float64(l.Used) >=
 // healthReport builds the response to a Health call. It includes the digest at log index
 // digestIndex, or the latest digest if that is 0.
 func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
-	out := &pb.HealthResponse{NodeId: s.node().ID, Caps: capsProto(s.capsReached())}
+	out := &pb.HealthResponse{NodeId: s.node().ID, Caps: capsProto(s.capsReached()), FailedReloads: s.failedReloads()}
 	used := s.usage()
 	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // available on Linux
 		used = append(used, metrics.Limit{Of: "files", Used: len(open), Most: openFileLimit()})

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/userfile"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // reloadable is configuration that is read from files and reloaded when they change. Once Run has
@@ -28,6 +30,9 @@ type reloadable struct {
 	read     func() error    // applies the files' contents, or changes nothing on error
 	seen     []fileVersion
 	lastErr  error // the result of the last read
+
+	isOptional bool                  // the server starts even if the files are invalid
+	reported   atomic.Pointer[error] // the result of the last reload, for other goroutines
 
 	requests        chan reloadRequest
 	timeoutReported atomic.Bool // a timeout has been reported for the read in progress
@@ -44,6 +49,24 @@ func (r *reloadable) load() error {
 	r.seen = r.versions() // before the read, so that a concurrent change triggers another reload
 	r.lastErr = r.read()
 	return r.lastErr
+}
+
+// reportedErr returns why the last reload has failed, or nil.
+func (r *reloadable) reportedErr() error {
+	if err := r.reported.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// failedReloads describes the files that this server has rejected, and that have not been corrected since.
+func (s *Server) failedReloads() (list []*pb.FailedReload) {
+	for _, r := range s.reloadables {
+		if err := r.reportedErr(); err != nil {
+			list = append(list, &pb.FailedReload{What: r.what, Error: strings.ToValidUTF8(err.Error(), "?"), PreventsStart: !r.isOptional})
+		}
+	}
+	return list
 }
 
 // fileVersion identifies one version of a file. It does not use the modification time, because
@@ -145,6 +168,7 @@ func (s *Server) reload(r *reloadable, force bool) {
 
 // reportReload records the result of a reload in the log, the metrics and the audit log.
 func (s *Server) reportReload(r *reloadable, err error) {
+	r.reported.Store(&err)
 	if err != nil {
 		s.cfg.Logger.Error("reload failed; still using the previous files", zap.String("what", r.what), zap.Error(err))
 	} else {

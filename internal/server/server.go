@@ -65,10 +65,11 @@ type Server struct {
 	caps        atomic.Pointer[[]metrics.Cap] // the latest result of pollCaps
 	draining    atomic.Bool
 
-	expectations atomic.Pointer[[]expect.Expectation] // nil without a file
+	expectationsFile *reloadable                          // nil for none
+	expectations     atomic.Pointer[[]expect.Expectation] // nil until a valid file has been read
 }
 
-// New opens the ports and the log. It joins all errors that Check would return. Each error is a
+// New opens the ports and the log. It joins all errors that Check would return, except that of the expectations. Each error is a
 // single line that can be shown to a user, and an invalid field of cfg yields a *FieldError.
 func New(cfg Config) (*Server, error) {
 	s, errs := prepare(cfg)
@@ -90,6 +91,12 @@ func New(cfg Config) (*Server, error) {
 			s.metrics.Loaded(r.name)
 		}
 	}
+	if file := s.expectationsFile; file != nil && file.lastErr != nil {
+		s.cfg.Logger.Error("starting without expectations; correct the file, and it loads by itself", zap.Error(file.lastErr))
+		if s.metrics != nil {
+			s.metrics.Reloaded(file.name, file.lastErr)
+		}
+	}
 	portWasClosed := s.refuseClientsIfSlow()
 	err = s.open()
 	mustListen := portWasClosed()
@@ -107,7 +114,10 @@ func New(cfg Config) (*Server, error) {
 // Check returns all errors in cfg, and in the files that it names, that can be detected without
 // opening the log or a port. It has no side effects.
 func Check(cfg Config) []error {
-	_, errs := prepare(cfg)
+	s, errs := prepare(cfg)
+	if s != nil && s.expectationsFile != nil && s.expectationsFile.lastErr != nil {
+		errs = append(errs, s.expectationsFile.lastErr)
+	}
 	return errs
 }
 
@@ -138,11 +148,9 @@ func prepare(cfg Config) (*Server, []error) {
 	errs = slices.Concat(errs, tlsErrs, accessErrs)
 	s.reloadables = append(tlsFiles, accessFiles...)
 	if cfg.Expectations != "" {
-		file := s.expectationsFile()
-		if err := file.load(); err != nil {
-			errs = append(errs, err)
-		}
-		s.reloadables = append(s.reloadables, file)
+		s.expectationsFile = s.newExpectationsFile()
+		s.expectationsFile.reported.Store(new(s.expectationsFile.load()))
+		s.reloadables = append(s.reloadables, s.expectationsFile)
 	}
 	for _, r := range s.reloadables {
 		r.requests = make(chan reloadRequest)
@@ -203,8 +211,8 @@ func (s *Server) open() (err error) {
 	if err := s.openLog(); err != nil {
 		return err
 	}
-	if s.cfg.Expectations != "" {
-		s.store.Expect(expect.Subjects(s.expected()))
+	if list := s.expectations.Load(); list != nil { // after a bad file, the log keeps the previous subjects and their facts
+		expect.Install(*list, s.store)
 	}
 	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger, SkipFreezes: s.isMember()}
 	config := transport.Config{

@@ -309,6 +309,7 @@ func (m *state) AscendNames(from string, fn func(name string) bool) {
 // Outline is the part of a lock that listings filter by. It is much cheaper to read than a Lock.
 type Outline struct {
 	IsDeclared, IsHeld bool
+	Holders            int
 	Mode               Mode   // of its holders
 	Metadata           []Meta // of its first holder; must not be modified
 }
@@ -319,10 +320,18 @@ func (m *state) Outline(name string) (out Outline) {
 	out.IsDeclared = k != nil && k.declared
 	m.eachHolder(name, k, func(a *acquisition) bool {
 		n := m.note(a.token)
-		out.IsHeld, out.Mode, out.Metadata = true, a.mode, n.metadataOf(a)
+		out.IsHeld, out.Holders, out.Mode, out.Metadata = true, int(k.holders), a.mode, n.metadataOf(a)
 		return false
 	})
 	return out
+}
+
+// Queue returns the number of a lock's waiters, and the stamp at which the first one joined.
+func (m *state) Queue(name string) (waiters int, since int64) {
+	for first := range entries(m.queues, name) {
+		return int(m.lock(name).waiters), first.since
+	}
+	return 0, 0
 }
 
 // AscendAwaited is like AscendNames, for the locks that have waiters. It seeks past each queue.

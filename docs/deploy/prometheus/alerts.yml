@@ -140,9 +140,13 @@ groups:
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockcapreached
 
       # The server decides, so change the limits in its file of expectations. Only the leader exports the verdicts.
-      # While there is none to scrape, the second clause keeps the firing alerts for up to two minutes.
+      # The first clause keeps a firing alert's cause, because a new label would resolve it and fire another.
+      # While there is no leader to scrape, the last clause keeps the firing alerts for up to two minutes.
       - alert: DistlockExpectationUnmet
         expr: |
+          max by (job, kind, name, cause) (ALERTS{alertname="DistlockExpectationUnmet"})
+            and on (job, kind, name) distlock_expectation_unmet == 1
+          or on (job, kind, name)
           max by (job, kind, name, cause) (distlock_expectation_unmet) == 1
           or
           max by (job, kind, name, cause) (ALERTS{alertname="DistlockExpectationUnmet"})
@@ -152,8 +156,10 @@ groups:
         annotations:
           summary: >-
             {{ if $labels.name }}{{ $labels.name }} in {{ $labels.job }} does not meet its expectation ({{ $labels.cause }})
+            {{- else if eq $labels.kind "file" }}The leader of {{ $labels.job }} has rejected its file of expectations
+            {{- else if eq $labels.kind "group" }}A group of workers in {{ $labels.job }} has {{ $labels.cause }} items
             {{- else }}A lock in {{ $labels.job }} keeps expiring{{ end }}
-          description: Run distlock expectations for {{ if not $labels.name }}the lock's name and {{ end }}the full reason.
+          description: Run distlock expectations for {{ if not $labels.name }}the {{ $labels.kind }}'s name and {{ end }}the full reason.
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockexpectationunmet
 
       - alert: DistlockLocksExpire
@@ -240,7 +246,9 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: '{{ $labels.instance }} failed to reload its {{ $labels.what }}'
-          description: The server is still using the previous files. A restart would fail.
+          description: >-
+            {{ if eq $labels.what "expectations" }}The server checks the previous entries, or none after a restart.
+            {{- else }}The server is still using the previous files. A restart would fail.{{ end }}
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockreloadfailed
 
       - alert: DistlockAuditFails
@@ -252,8 +260,9 @@ groups:
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockauditfails
 
   # These rules cover every prefix in --metrics-groups. Those for jobs assume a daily job that takes under two hours.
-  # For other work, such as an election or a weekly job, write an expectation: the clause on distlock_group_expected then
-  # leaves the group to DistlockExpectationUnmet. While no member is scraped, it uses the last value for as long as its rule could fire.
+  # For other work, such as an election or a weekly job, write an expectation with succeeds-every or vacant-at-most:
+  # the clause on distlock_group_expected then leaves the group to DistlockExpectationUnmet.
+  # While no member is scraped, it uses the last value for as long as its rule could fire.
   - name: distlock-groups
     rules:
       # The two-day windows bridge restarts of in-memory servers and restores. Keep them longer than the threshold.

@@ -403,6 +403,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	for _, mistake := range h.Mistakes {
 		r.add(Hint, node, "mistyped", "correct the value, unless it is intended", "%s", mistake)
 	}
+	r.checkReloads(node, h)
 	r.checkTokens(node, h)
 	r.checkClientCertificates(node, h)
 	r.checkRefusals(h)

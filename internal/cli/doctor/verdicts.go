@@ -38,6 +38,10 @@ var causeAdvice = map[string]string{
 	"vacant":     "start a candidate; if one is waiting, distlock lock why NAME shows what blocks it",
 	"crashing":   "read the holders' logs; distlock lock history NAME shows how each hold ended",
 	"refused":    "find the locks with waiters with distlock lock ls --waiting, and what blocks them with distlock lock why NAME",
+	"waiting":    "find what blocks the lock with distlock lock why NAME, and stop its holder if it hangs",
+	"failing":    "find the workers with distlock workers NAME, and read their logs",
+	"unowned":    "compare the workers with distlock workers NAME, and read their logs",
+	"invalid":    reloadAdvice,
 	"expiring":   "read the holders' logs, or raise their TTL; ignore this if they let the lock expire on purpose",
 	"upgrading":  "upgrade the remaining members",
 }
@@ -55,9 +59,13 @@ func (r *Report) reportVerdicts() {
 	}
 	for _, v := range r.Verdicts {
 		advice := cmp.Or(causeAdvice[v.Cause], "run distlock expectations")
+		if v.Kind == "group" && v.Cause == "vacant" {
+			advice = "start a worker, or remove the entry from the expectations if the group is no longer needed"
+		}
 		switch {
 		case v.Met:
-		case v.Declared:
+		case v.Kind == "file" && slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.About == r.Leader && f.Check == reloadCheck }):
+		case v.Declared, v.Kind == "group", v.Kind == "file":
 			r.add(Wrong, Cluster, "expectation", advice, "%s %q (%s) is unmet: %s", v.Kind, v.Name, v.Rules, v.Reason)
 		case v.Kind != "member": // some programs let their locks expire on purpose
 			r.add(Hint, Cluster, v.Cause, advice, "%s %q: %s", v.Kind, v.Name, v.Reason)

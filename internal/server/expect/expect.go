@@ -1,43 +1,60 @@
 // Package expect reads the operator's expectations, and judges them. Every view of health only shows
 // the verdicts of Judge.
 //
-//	file -> Load -> []Expectation -> lease.Store.Expect -> the log -> lease.Ledger
-//	                      \                                             /
-//	                       `---------------> Judge <-------------------'
+//	file -> Load -> []Expectation -> Install -> the log -> lease.Store
+//	                      \                                     /
+//	                       `--------> Judge <------ Observe <--'
 //
 // It trusts the clocks of the leaders, and the outcomes that clients report. It never affects a grant.
 package expect
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/distlock/distlock/internal/division"
 	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/userfile"
 	"github.com/distlock/distlock/internal/yamlfile"
 	"github.com/distlock/distlock/lease"
 )
 
-// Expectation says what healthy means for a lock or a prefix. A zero field is no rule.
+// Expectation says what healthy means for a lock, a prefix or a group of workers. A zero field is no rule.
 type Expectation struct {
-	lease.Subject
-	SucceedsEvery, RunsAtMost, VacantAtMost time.Duration
-	RefusedAtMost                           *float64 // in percent
+	Kind, Name                                           string
+	SucceedsEvery, RunsAtMost, VacantAtMost, WaitsAtMost time.Duration
+	During                                               *Window // only this time counts toward SucceedsEvery and VacantAtMost
+	NeverFails                                           bool
+	RefusedAtMost                                        *float64 // in percent
 }
 
-// The keys of an entry.
+// The keys of an entry's rules. The key of its name is its kind.
 const (
-	keyLock     = "lock"
-	keyPrefix   = "prefix"
 	keySucceeds = "succeeds-every"
 	keyRuns     = "runs-at-most"
 	keyVacant   = "vacant-at-most"
+	keyWaits    = "waits-at-most"
+	keyDuring   = "during"
+	keyNever    = "never-fails"
 	keyRefused  = "refused-at-most"
+)
+
+var (
+	entryKinds = []string{KindLock, KindPrefix, KindGroup}
+	// rulesOf has the rules that each kind of entry allows.
+	rulesOf = map[string][]string{
+		KindLock:   {keySucceeds, keyRuns, keyVacant, keyNever, keyRefused, keyWaits},
+		KindPrefix: {keyRefused, keyWaits},
+		KindGroup:  {keyVacant},
+	}
 )
 
 // timeRule is a rule whose limit is a duration.
@@ -47,21 +64,42 @@ type timeRule struct {
 }
 
 func (e *Expectation) timeRules() []timeRule {
-	return []timeRule{{keySucceeds, &e.SucceedsEvery}, {keyRuns, &e.RunsAtMost}, {keyVacant, &e.VacantAtMost}}
+	return []timeRule{{keySucceeds, &e.SucceedsEvery}, {keyRuns, &e.RunsAtMost}, {keyVacant, &e.VacantAtMost}, {keyWaits, &e.WaitsAtMost}}
 }
 
 // Rules returns the rules in words, such as "succeeds every 26h, runs at most 2h".
 func (e *Expectation) Rules() string {
 	var list []string
 	for _, rule := range e.timeRules() {
-		if *rule.limit > 0 {
-			list = append(list, strings.ReplaceAll(rule.key, "-", " ")+" "+formatLimit(*rule.limit))
+		if *rule.limit == 0 {
+			continue
 		}
+		text := strings.ReplaceAll(rule.key, "-", " ") + " " + formatLimit(*rule.limit)
+		if e.During != nil && (rule.key == keySucceeds || rule.key == keyVacant) {
+			text += " during " + e.During.String()
+		}
+		list = append(list, text)
+	}
+	if e.NeverFails {
+		list = append(list, "never fails")
 	}
 	if e.RefusedAtMost != nil {
 		list = append(list, fmt.Sprintf("refused at most %g%%", *e.RefusedAtMost))
 	}
 	return strings.Join(list, ", ")
+}
+
+// Subject returns the locks whose facts the entry needs. For a group, those are its membership locks.
+func (e *Expectation) Subject() lease.Subject {
+	if e.Kind == KindGroup {
+		return lease.Subject{Name: e.Name + division.WorkersInfix, IsPrefix: true}
+	}
+	return lease.Subject{Name: e.Name, IsPrefix: e.Kind == KindPrefix}
+}
+
+// judgesRuns reports whether the entry notices runs that stay away, fail or expire. Only then does it replace the default checks of its lock.
+func (e *Expectation) judgesRuns() bool {
+	return e.Kind == KindLock && (e.SucceedsEvery > 0 || e.VacantAtMost > 0)
 }
 
 // Load reads a file of expectations. Invalid content yields a *userfile.FileError.
@@ -88,81 +126,114 @@ func parse(text []byte) (list []Expectation, err error) {
 	if content.Kind != yaml.SequenceNode {
 		return nil, yamlfile.Wrong(content, "the file must be a list: begin each entry with a dash, as in '- lock: NAME', and put no key above the entries")
 	}
-	lines := make(map[lease.Subject]int)
+	lines := make(map[[2]string]int) // by kind and name
 	err = yamlfile.EachItem(content, "the file", func(entry *yaml.Node) error {
 		e, err := parseEntry(entry)
+		key := [2]string{e.Kind, e.Name}
 		switch {
 		case err != nil:
 			return err
-		case lines[e.Subject] != 0:
-			return yamlfile.Wrong(entry, "%.200q already has an entry on line %d: put all its rules there", e.Name, lines[e.Subject])
+		case lines[key] != 0:
+			return yamlfile.Wrong(entry, "%.200q already has an entry on line %d: put all its rules there", e.Name, lines[key])
 		case len(list) == lease.MaxSubjects:
 			return yamlfile.Wrong(entry, "the file must have at most %d entries: remove some", lease.MaxSubjects)
 		}
-		lines[e.Subject], list = entry.Line, append(list, e)
+		lines[key], list = entry.Line, append(list, e)
 		return nil
 	})
 	return list, err
 }
 
 func parseEntry(entry *yaml.Node) (e Expectation, err error) {
-	fields, err := yamlfile.Fields(entry, "an entry", keyLock, keyPrefix, keySucceeds, keyRuns, keyVacant, keyRefused)
+	fields, err := yamlfile.Fields(entry, "an entry", slices.Concat(entryKinds, rulesOf[KindLock], []string{keyDuring})...)
 	if err != nil {
 		return e, err
 	}
-	if e.Subject, err = parseSubject(entry, fields); err != nil {
+	if e.Kind, e.Name, err = parseName(entry, fields); err != nil {
 		return e, err
 	}
+	allowed := strings.Join(rulesOf[e.Kind], " or ")
+	for _, key := range rulesOf[KindLock] {
+		if fields[key] != nil && !slices.Contains(rulesOf[e.Kind], key) {
+			return e, yamlfile.Wrong(fields[key], "%s applies to one lock: write an entry for each lock, or give this %s only %s", key, e.Kind, allowed)
+		}
+	}
+	if err := e.parseRules(fields); err != nil {
+		return e, err
+	}
+	if e.Rules() == "" {
+		return e, yamlfile.Wrong(entry, "%.200q has no rule: add %s", e.Name, allowed)
+	}
+	return e, nil
+}
+
+func (e *Expectation) parseRules(fields map[string]*yaml.Node) (err error) {
 	for _, rule := range e.timeRules() {
 		value := fields[rule.key]
 		if value == nil {
 			continue
 		}
-		if e.IsPrefix {
-			return e, yamlfile.Wrong(value, "%s applies to one lock: write %s instead of %s, with an entry for each lock", rule.key, keyLock, keyPrefix)
+		if *rule.limit = parseLimit(value.Value); value.Kind != yaml.ScalarNode || *rule.limit < time.Second {
+			return yamlfile.Wrong(value, "%s must be a duration of at least 1s, such as 90s, 26h or 8d, got %s", rule.key, yamlfile.Shown(value))
 		}
-		*rule.limit, err = duration.Parse(value.Value)
-		if err != nil || value.Kind != yaml.ScalarNode || *rule.limit < time.Second {
-			return e, yamlfile.Wrong(value, "%s must be a duration of at least 1s, such as 90s, 26h or 8d, got %s", rule.key, yamlfile.Shown(value))
+	}
+	if value := fields[keyNever]; value != nil && (value.Value == "" || value.Decode(&e.NeverFails) != nil) {
+		return yamlfile.Wrong(value, "%s must be true or false, got %s", keyNever, yamlfile.Shown(value))
+	}
+	if value := fields[keyDuring]; value != nil {
+		var isValid bool
+		if e.During, isValid = parseWindow(value.Value); !isValid {
+			return yamlfile.Wrong(value, "%s must be days or hours and then a time zone, such as Mon-Fri 08:00-18:00 Europe/Berlin, got %s",
+				keyDuring, yamlfile.Shown(value))
+		}
+		if e.SucceedsEvery == 0 && e.VacantAtMost == 0 {
+			return yamlfile.Wrong(value, "%s applies only to %s and %s: add one of them, or remove it", keyDuring, keySucceeds, keyVacant)
 		}
 	}
 	if value := fields[keyRefused]; value != nil {
-		if e.RefusedAtMost, err = parsePercent(value); err != nil {
-			return e, err
-		}
+		e.RefusedAtMost, err = parsePercent(value)
 	}
-	if e.Rules() == "" {
-		return e, yamlfile.Wrong(entry, "%.200q has no rule: add %s, %s, %s or %s", e.Name, keySucceeds, keyRuns, keyVacant, keyRefused)
-	}
-	return e, nil
+	return err
 }
 
-func parseSubject(entry *yaml.Node, fields map[string]*yaml.Node) (s lease.Subject, err error) {
-	s.IsPrefix = fields[keyPrefix] != nil
-	if s.IsPrefix == (fields[keyLock] != nil) {
-		return s, yamlfile.Wrong(entry, "an entry must have either %s or %s: begin each entry with a dash and one of them", keyLock, keyPrefix)
+// parseLimit reads a duration that may begin with weeks, as in "1w" or "1w2h". It returns 0 for a mistake.
+func parseLimit(text string) time.Duration {
+	weeks, rest, hasWeeks := strings.Cut(text, "w")
+	if !hasWeeks {
+		weeks, rest = "0", text
 	}
-	key := keyLock
-	if s.IsPrefix {
-		key = keyPrefix
+	weeksAsDays, weeksErr := duration.Parse(weeks + "d")
+	limit, restErr := duration.Parse(cmp.Or(rest, "0"))
+	if weeksErr != nil || restErr != nil || !duration.IsBareNumber(weeks) || weeksAsDays < 0 || limit < 0 || weeksAsDays > (math.MaxInt64-limit)/7 {
+		return 0
 	}
-	value := fields[key]
-	if s.Name, err = yamlfile.Text(value, key); err != nil {
-		return s, err
+	return 7*weeksAsDays + limit
+}
+
+func parseName(entry *yaml.Node, fields map[string]*yaml.Node) (kind, name string, err error) {
+	kinds := slices.DeleteFunc(slices.Clone(entryKinds), func(key string) bool { return fields[key] == nil })
+	if len(kinds) != 1 {
+		return "", "", yamlfile.Wrong(entry, "an entry must have either lock or prefix or group: begin each entry with a dash and one of them")
+	}
+	kind, value := kinds[0], fields[kinds[0]]
+	if name, err = yamlfile.Text(value, kind); err != nil {
+		return "", "", err
 	}
 	isQuoted := value.Style == yaml.DoubleQuotedStyle // which allows an unusual name
-	switch pasted := yamlfile.PastingMistake(s.Name); {
-	case s.Name == "" || len(s.Name) > lease.MaxName:
-		return s, yamlfile.Wrong(value, "%s must be 1 to %d bytes long, got %d", key, lease.MaxName, len(s.Name))
-	case strings.HasSuffix(s.Name, "*"), !isQuoted && strings.Contains(s.Name, "*"):
-		return s, yamlfile.Wrong(value, "%s takes no pattern, got %.200q: name one lock, or use %s with the part before the *", key, s.Name, keyPrefix)
+	switch pasted := yamlfile.PastingMistake(name); {
+	case name == "" || len(name) > lease.MaxName:
+		err = yamlfile.Wrong(value, "%s must be 1 to %d bytes long, got %d", kind, lease.MaxName, len(name))
+	case strings.HasSuffix(name, "*"), !isQuoted && strings.Contains(name, "*"):
+		err = yamlfile.Wrong(value, "%s takes no pattern, got %.200q: name one lock, or use prefix with the part before the *", kind, name)
 	case isQuoted:
 	case pasted != "":
-		return s, yamlfile.Wrong(value, "%s", pasted)
-	case !s.IsPrefix && strings.HasSuffix(s.Name, "/"):
-		return s, yamlfile.Wrong(value, "%.200q looks like a prefix: write %s instead of %s, or put the name in double quotes", s.Name, keyPrefix, keyLock)
+		err = yamlfile.Wrong(value, "%s", pasted)
+	case kind == KindLock && strings.HasSuffix(name, "/"):
+		err = yamlfile.Wrong(value, "%.200q looks like a prefix: write prefix instead of lock, or put the name in double quotes", name)
+	case kind == KindGroup && strings.HasSuffix(name, "/"):
+		err = yamlfile.Wrong(value, "%.200q looks like a prefix: write the group's name without the slash, as distlock workers shows it", name)
 	}
-	return s, nil
+	return kind, name, err
 }
 
 func parsePercent(value *yaml.Node) (*float64, error) {
@@ -174,14 +245,21 @@ func parsePercent(value *yaml.Node) (*float64, error) {
 	return &percent, nil
 }
 
-// Subjects returns the arguments of lease.Store.Expect.
-func Subjects(list []Expectation) (subjects []lease.Subject, elections map[string]bool) {
-	elections = make(map[string]bool)
+// Install makes a store keep the facts that a list of expectations needs.
+func Install(list []Expectation, store *lease.Store) {
+	var subjects []lease.Subject
+	elections, judged := make(map[string]bool), make(map[string]bool)
 	for _, e := range list {
-		subjects = append(subjects, e.Subject)
-		if e.VacantAtMost > 0 {
+		if !slices.Contains(subjects, e.Subject()) { // a group and a prefix can share one
+			subjects = append(subjects, e.Subject())
+		}
+		if e.Kind == KindLock && e.VacantAtMost > 0 {
 			elections[e.Name] = true
 		}
+		if e.judgesRuns() {
+			judged[e.Name] = true
+		}
 	}
-	return subjects, elections
+	store.SetJudged(judged)
+	store.Expect(subjects, elections)
 }

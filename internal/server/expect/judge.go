@@ -10,16 +10,29 @@ import (
 
 	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // Facts is everything that Judge depends on besides the expectations.
 type Facts struct {
 	Now    time.Time
 	Ledger lease.Ledger
+	Queues map[lease.Subject]lease.Queue
+	Groups []lease.WorkerGroup
 	// IsRecording is false below the level at which the ledger has records.
 	IsRecording bool
 	// Unreachable has the members that the leader cannot reach, and for how long.
 	Unreachable map[string]time.Duration
+	// FileErr is why the file of expectations was rejected, or nil. IsFileLoaded says whether an earlier version is in force.
+	FileErr      error
+	IsFileLoaded bool
+}
+
+// Observe returns the facts that a store has.
+func Observe(store *lease.Store, now time.Time) Facts {
+	return Facts{
+		Now: now, Ledger: store.Ledger(), Queues: store.OldestQueues(), Groups: store.WorkerGroups(), IsRecording: store.Level() >= machine.LevelAnnotations,
+	}
 }
 
 // Verdict says whether one expectation is met, and why.
@@ -36,7 +49,9 @@ type Verdict struct {
 const (
 	KindLock   = "lock"
 	KindPrefix = "prefix"
+	KindGroup  = "group"
 	KindMember = "member"
+	KindFile   = "file"
 )
 
 // The causes. They are part of the API.
@@ -50,7 +65,11 @@ const (
 	CauseVacant    = "vacant"
 	CauseCrashing  = "crashing"
 	CauseRefused   = "refused"
+	CauseWaiting   = "waiting"
+	CauseFailing   = "failing"
+	CauseUnowned   = "unowned"
 	CauseExpiring  = "expiring"
+	CauseInvalid   = "invalid"
 	CauseDown      = "down"
 	CauseUpgrading = "upgrading"
 )
@@ -64,30 +83,53 @@ const (
 	badMinutes = 3
 )
 
-// Judge returns a verdict for each expectation, and for what is wrong by any definition. Unmet ones come first.
+// Judge returns a verdict for each expectation, and for what is wrong by any definition. Unmet ones come first,
+// and then the met ones whose last run went wrong.
 func Judge(list []Expectation, f Facts) []Verdict {
-	records := make(map[lease.Subject]lease.Record)
+	records, groups := make(map[lease.Subject]lease.Record), make(map[string]lease.WorkerGroup)
 	for _, r := range f.Ledger.Records {
 		records[r.Subject] = r
 	}
-	unmet, expiries := judgeMembers(f.Unreachable), maps.Clone(f.Ledger.Expiries)
-	var met []Verdict
+	for _, g := range f.Groups {
+		groups[g.Name] = g
+	}
+	expiries := maps.Clone(f.Ledger.Expiries)
+	var unmet, troubled, met []Verdict
 	for _, e := range list {
-		record, isRecorded := records[e.Subject]
+		record, isRecorded := records[e.Subject()]
 		if !isRecorded { // the leader is about to log it
 			record.Since = f.Now.UnixNano()
 		}
-		v := inquiry{e, record, f.Now}.verdict(f.IsRecording)
-		if v.Cause == "" {
-			met = append(met, v)
-		} else {
-			unmet = append(unmet, v)
+		q := inquiry{Expectation: e, record: record, queue: f.Queues[e.Subject()], now: f.Now}
+		if e.Kind == KindGroup {
+			q.group = groups[e.Name]
+			delete(groups, e.Name)
 		}
-		if !e.IsPrefix {
-			delete(expiries, e.Name) // the operator has said what matters for this lock
+		if e.judgesRuns() {
+			delete(expiries, e.Name)
+		}
+		switch v := q.verdict(f.IsRecording); {
+		case v.Cause != "":
+			unmet = append(unmet, v)
+		case q.isLastRunBad():
+			troubled = append(troubled, v)
+		default:
+			met = append(met, v)
 		}
 	}
-	return slices.Concat(unmet, judgeExpiries(expiries, f.Now), met)
+	return slices.Concat(judgeFile(f), judgeMembers(f.Unreachable), unmet, judgeGroups(groups, f.Now), judgeExpiries(expiries, f.Now), troubled, met)
+}
+
+func judgeFile(f Facts) []Verdict {
+	if f.FileErr == nil {
+		return nil
+	}
+	effect := "no entry is checked"
+	if f.IsFileLoaded {
+		effect = "the previous entries still apply"
+	}
+	reason := fmt.Sprintf("the leader has rejected it, so %s: %v", effect, f.FileErr)
+	return []Verdict{{Kind: KindFile, Name: "expectations", Rules: "is valid", Cause: CauseInvalid, Reason: strings.ToValidUTF8(reason, "?")}}
 }
 
 func judgeMembers(unreachable map[string]time.Duration) (list []Verdict) {
@@ -123,20 +165,23 @@ func isRepeated(latest lease.Latest, now time.Time) bool {
 type inquiry struct {
 	Expectation
 	record lease.Record
+	queue  lease.Queue       // the one with the longest wait
+	group  lease.WorkerGroup // zero unless it is a group with a worker
 	now    time.Time
 }
 
 func (q inquiry) verdict(isRecording bool) Verdict {
-	v := Verdict{Kind: KindLock, Name: q.Name, Rules: q.Rules(), IsDeclared: true, LastSuccess: q.record.LastSuccess}
-	if q.IsPrefix {
-		v.Kind = KindPrefix
-	}
+	v := Verdict{Kind: q.Kind, Name: q.Name, Rules: q.Rules(), IsDeclared: true, LastSuccess: q.record.LastSuccess}
 	if !isRecording {
 		v.Cause, v.Reason = CauseUpgrading, "it cannot be checked until every member runs a build that supports expectations"
 		return v
 	}
+	if q.Kind == KindGroup {
+		v.Cause, v.Reason = q.checkGroup()
+		return v
+	}
 	var good, bad []string
-	for _, rule := range []func() (cause, reason string){q.checkRunTime, q.checkSuccess, q.checkVacancy, q.checkRefusals} {
+	for _, rule := range []func() (cause, reason string){q.checkRunTime, q.checkSuccess, q.checkVacancy, q.checkRefusals, q.checkWaits} {
 		switch cause, reason := rule(); {
 		case cause != "":
 			v.Cause, bad = cmp.Or(v.Cause, cause), append(bad, reason)
@@ -145,7 +190,7 @@ func (q inquiry) verdict(isRecording bool) Verdict {
 		}
 	}
 	v.Reason = cmp.Or(strings.Join(bad, "; "), strings.Join(good, "; "), "it is not running")
-	if last := q.record.Last; q.SucceedsEvery == 0 && !q.isRunning() && (last.Failed || last.Lost != "") { // no rule has mentioned it
+	if !q.needsSuccess() && q.isLastRunBad() { // no rule has mentioned it
 		_, event := q.describeLast()
 		v.Reason += "; " + event
 	}
@@ -155,6 +200,17 @@ func (q inquiry) verdict(isRecording bool) Verdict {
 func (q inquiry) ago(stamp int64) string { return formatAge(age(stamp, q.now)) }
 
 func (q inquiry) isRunning() bool { return q.record.Current.Began != 0 }
+
+func (q inquiry) needsSuccess() bool { return q.SucceedsEvery > 0 || q.NeverFails }
+
+// isLastRunBad reports whether the last run has gone wrong. Without a rule that needs a success, a new run makes up for that.
+func (q inquiry) isLastRunBad() bool {
+	last := q.record.Last
+	if q.needsSuccess() {
+		return last.Ended != 0 && !last.Succeeded
+	}
+	return !q.isRunning() && (last.Failed || last.Lost != "")
+}
 
 func (q inquiry) describeCurrent() string {
 	return fmt.Sprintf("%s has held it for %s", cmp.Or(q.record.Current.Owner, "a client"), q.ago(q.record.Current.Began))
@@ -171,7 +227,7 @@ func (q inquiry) checkRunTime() (cause, reason string) {
 }
 
 func (q inquiry) checkSuccess() (cause, reason string) {
-	if q.SucceedsEvery == 0 {
+	if !q.needsSuccess() {
 		return "", ""
 	}
 	r := q.record
@@ -180,8 +236,15 @@ func (q inquiry) checkSuccess() (cause, reason string) {
 	if r.LastSuccess == 0 {
 		reason = "it has not succeeded since it was first expected, " + q.ago(since) + " ago"
 	}
+	if q.NeverFails && q.isLastRunBad() {
+		cause, event := q.describeLast()
+		return cause, reason + "; " + event
+	}
+	if q.SucceedsEvery == 0 {
+		return "", reason
+	}
 	cause, event := q.explainNoSuccess(since)
-	if age(since, q.now) > q.SucceedsEvery {
+	if q.During.exceeds(since, q.now, q.SucceedsEvery) {
 		return cause, reason + "; " + event
 	}
 	if cause != CauseNotRun && cause != CauseRunsLong { // there is still time, but the operator may want to know
@@ -234,7 +297,7 @@ func (q inquiry) checkVacancy() (cause, reason string) {
 	switch {
 	case q.isRunning():
 		reason = q.describeCurrent()
-	case age(since, q.now) > q.VacantAtMost:
+	case q.During.exceeds(since, q.now, q.VacantAtMost):
 		cause = CauseVacant
 	}
 	if isRepeated(r.Crashes, q.now) { // this cause stays the same while the holders come and go
@@ -262,6 +325,9 @@ func (q inquiry) checkRefusals() (cause, reason string) {
 			bad++
 		}
 	}
+	if all == 0 && q.queue.Waiters > 0 {
+		return "", "no request was granted or refused in the last five minutes"
+	}
 	if all == 0 {
 		return "", "it has had no requests in the last five minutes"
 	}
@@ -273,6 +339,19 @@ func (q inquiry) checkRefusals() (cause, reason string) {
 		reason += fmt.Sprintf(", but only %d of the last five whole minutes were above the limit, and it takes %d", bad, badMinutes)
 	}
 	return "", reason
+}
+
+// checkWaits also describes the queue for a rule on refusals, which cannot see a request that is still waiting.
+func (q inquiry) checkWaits() (cause, reason string) {
+	switch {
+	case q.WaitsAtMost == 0 && (q.RefusedAtMost == nil || q.queue.Waiters == 0):
+		return "", ""
+	case q.queue.Waiters == 0:
+		return "", "no request is waiting"
+	case q.WaitsAtMost > 0 && age(q.queue.Since, q.now) > q.WaitsAtMost:
+		cause = CauseWaiting
+	}
+	return cause, fmt.Sprintf("%s has %s, and the first has waited for %s", q.queue.Lock, plural(q.queue.Waiters, "waiter"), q.ago(q.queue.Since))
 }
 
 func age(stamp int64, now time.Time) time.Duration { return max(now.Sub(time.Unix(0, stamp)), 0) }

@@ -31,7 +31,7 @@ func withSite(t *testing.T, file string, story func(*site)) {
 			t.Fatal(err)
 		}
 		store := lease.NewStore(0)
-		store.Expect(Subjects(list))
+		Install(list, store)
 		log := lease.NewMemoryLog(store)
 		defer log.Close()
 		clock := clockwork.NewRealClock()
@@ -79,7 +79,7 @@ func (s *site) crash(name string) {
 
 func (s *site) verdicts() []Verdict {
 	synctest.Wait()
-	return Judge(s.list, Facts{Now: s.clock.Now(), Ledger: s.store.Ledger(), IsRecording: true})
+	return Judge(s.list, Observe(s.store, s.clock.Now()))
 }
 
 // want checks the first verdict. An empty cause means that all are met.
@@ -255,7 +255,7 @@ func TestRefusedRequests(t *testing.T) {
 }
 
 func TestLockThatKeepsExpiring(t *testing.T) {
-	withSite(t, "- {lock: declared, runs-at-most: 1h}", func(s *site) {
+	withSite(t, "- {lock: declared, succeeds-every: 26h}", func(s *site) {
 		for range 3 {
 			s.crash("declared")
 			s.crash("repaired")
@@ -273,6 +273,84 @@ func TestLockThatKeepsExpiring(t *testing.T) {
 	})
 }
 
+func TestEntryThatIgnoresLossesDoesNotHideExpiries(t *testing.T) {
+	withSite(t, "- {lock: job, runs-at-most: 1h}", func(s *site) {
+		for range 3 {
+			s.crash("job")
+		}
+		s.want(CauseExpiring, "its last three holds expired")
+	})
+}
+
+// TestWindowAppliesToSuccessAndVacancy begins at midnight on a Saturday.
+func TestWindowAppliesToSuccessAndVacancy(t *testing.T) {
+	for _, entry := range []string{"lock: a, succeeds-every: 20m", "lock: a, vacant-at-most: 20m", "group: a, vacant-at-most: 20m"} {
+		withSite(t, "- {"+entry+", during: Mon-Fri 08:00-18:00}", func(s *site) {
+			time.Sleep(2*duration.Day + 8*time.Hour + 19*time.Minute)
+			s.want("", "2d8h")
+			time.Sleep(2 * time.Minute)
+			if v := s.verdicts()[0]; v.Cause == "" {
+				t.Errorf("on Monday at 08:21, the verdict = %+v, want it unmet", v)
+			}
+		})
+	}
+}
+
+func TestJobThatNeverFails(t *testing.T) {
+	for cause, badRun := range map[string]func(*site){
+		CauseFailed:    func(s *site) { s.fail("job", "exit 1") },
+		CauseLost:      func(s *site) { s.crash("job") },
+		CauseNoOutcome: func(s *site) { s.release(s.hold("job"), nil) },
+	} {
+		withSite(t, "- {lock: job, never-fails: true}", func(s *site) {
+			s.want("", "it has not succeeded since it was first expected")
+			badRun(s)
+			s.want(cause, "its last run")
+			retry := s.hold("job")
+			s.hold("job") // another host is refused
+			s.want(cause, "its last run")
+			s.release(retry, success)
+			s.want("", "it last succeeded 0s ago")
+		})
+	}
+}
+
+func TestBadRunComesFirstAmongMetRows(t *testing.T) {
+	withSite(t, "- {lock: a, succeeds-every: 26h}\n- {lock: b, succeeds-every: 26h}", func(s *site) {
+		s.succeed("a")
+		s.fail("b", "exit 9")
+		s.want("", "(exit 9)")
+	})
+}
+
+func TestStuckService(t *testing.T) {
+	const others = "\n- {prefix: orders/s, refused-at-most: 5%}\n- {lock: orders/leader, vacant-at-most: 1m}"
+	withSite(t, "- {prefix: orders/, waits-at-most: 1m}"+others, func(s *site) {
+		enqueue := func(name string) {
+			go s.request(machine.Exclusive, duration.Day, lease.WaitForever, name)
+			synctest.Wait()
+		}
+		s.hold("orders/leader")
+		enqueue("orders/leader") // a standby
+		hung := s.hold("orders/stock")
+		s.hold("orders/1")
+		time.Sleep(time.Hour)
+		s.want("", "no request is waiting")
+		enqueue("orders/stock")
+		time.Sleep(time.Minute)
+		enqueue("orders/1")
+		enqueue("orders/stock")
+		s.want("", "orders/stock has 2 waiters, and the first has waited for 1m")
+		time.Sleep(time.Second)
+		s.want(CauseWaiting, "orders/stock has 2 waiters")
+		if v := s.verdicts()[1]; v.Cause != "" || strings.Contains(v.Reason, "no requests") || !strings.Contains(v.Reason, "2 waiters") {
+			t.Errorf("the verdict on refusals = %+v, want it met, with the queue in its reason", v)
+		}
+		s.release(hung, nil)
+		s.want("", "has waited for 1s")
+	})
+}
+
 func TestMemberThatIsDown(t *testing.T) {
 	all := Judge(nil, Facts{Unreachable: map[string]time.Duration{"restarting": 20 * time.Second, "down": time.Minute}})
 	if len(all) != 1 || all[0].Name != "down" || all[0].Cause != CauseDown {
@@ -281,7 +359,7 @@ func TestMemberThatIsDown(t *testing.T) {
 }
 
 func TestNothingIsMetDuringAnUpgrade(t *testing.T) {
-	list := []Expectation{{Subject: lease.Subject{Name: "job"}, SucceedsEvery: time.Hour}}
+	list := []Expectation{{Kind: KindLock, Name: "job", SucceedsEvery: time.Hour}}
 	for isRecording, want := range map[bool]string{false: CauseUpgrading, true: ""} {
 		if v := Judge(list, Facts{Now: time.Unix(1e9, 0), IsRecording: isRecording})[0]; v.Cause != want {
 			t.Errorf("while recording is %t, the verdict = %+v, want the cause %q", isRecording, v, want)

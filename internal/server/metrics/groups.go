@@ -83,7 +83,7 @@ var (
 	groupLastSuccess = desc("group_last_success_timestamp_seconds", "Time of a group's last release that reported success; 0 if none is known.", "group")
 	groupWorkers     = desc("group_workers", "Workers that divide items of a group among themselves.", "group")
 	groupUnowned     = desc("group_unowned_items", "Items that those workers list and nobody holds.", "group")
-	groupExpected    = desc("group_expected", "1 if the locks of a group have expectations, which then replace its alerts.", "group")
+	groupExpected    = desc("group_expected", "1 if expectations judge the runs of the locks in a group, and so replace its alerts.", "group")
 	groupFailing     = desc("group_failing_items", "Items whose function keeps failing, by worker and error type.", "group", "worker", "error")
 )
 

@@ -6239,6 +6239,7 @@ type HealthResponse struct {
 	// Up to 16 client certificates that are in use on this node although they expire soon or
 	// have expired. The earliest is first.
 	ClientCertificates []*CertificateExpiry `protobuf:"bytes,17,rep,name=client_certificates,json=clientCertificates,proto3" json:"client_certificates,omitempty"`
+	FailedReloads      []*FailedReload      `protobuf:"bytes,18,rep,name=failed_reloads,json=failedReloads,proto3" json:"failed_reloads,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6392,6 +6393,76 @@ func (x *HealthResponse) GetClientCertificates() []*CertificateExpiry {
 	return nil
 }
 
+func (x *HealthResponse) GetFailedReloads() []*FailedReload {
+	if x != nil {
+		return x.FailedReloads
+	}
+	return nil
+}
+
+// FailedReload describes files that a node has rejected, and that have not been corrected since.
+type FailedReload struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as "policy" or "expectations".
+	What  string `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// Whether the node would refuse to start with these files.
+	PreventsStart bool `protobuf:"varint,3,opt,name=prevents_start,json=preventsStart,proto3" json:"prevents_start,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedReload) Reset() {
+	*x = FailedReload{}
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedReload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedReload) ProtoMessage() {}
+
+func (x *FailedReload) ProtoReflect() protoreflect.Message {
+	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedReload.ProtoReflect.Descriptor instead.
+func (*FailedReload) Descriptor() ([]byte, []int) {
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *FailedReload) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *FailedReload) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *FailedReload) GetPreventsStart() bool {
+	if x != nil {
+		return x.PreventsStart
+	}
+	return false
+}
+
 // Consumer is a principal that uses much of a resource. Clients without authentication are
 // named by their owner instead, or by their address for connections, calls and watches.
 type Consumer struct {
@@ -6411,7 +6482,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6423,7 +6494,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[66]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6436,7 +6507,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{66}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Consumer) GetOf() string {
@@ -6492,7 +6563,7 @@ type CertificateExpiry struct {
 
 func (x *CertificateExpiry) Reset() {
 	*x = CertificateExpiry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6575,7 @@ func (x *CertificateExpiry) String() string {
 func (*CertificateExpiry) ProtoMessage() {}
 
 func (x *CertificateExpiry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[67]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6588,7 @@ func (x *CertificateExpiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateExpiry.ProtoReflect.Descriptor instead.
 func (*CertificateExpiry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{67}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CertificateExpiry) GetPrincipal() string {
@@ -6546,7 +6617,7 @@ type TokenExpiry struct {
 
 func (x *TokenExpiry) Reset() {
 	*x = TokenExpiry{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6558,7 +6629,7 @@ func (x *TokenExpiry) String() string {
 func (*TokenExpiry) ProtoMessage() {}
 
 func (x *TokenExpiry) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[68]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6642,7 @@ func (x *TokenExpiry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenExpiry.ProtoReflect.Descriptor instead.
 func (*TokenExpiry) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{68}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TokenExpiry) GetName() string {
@@ -6607,7 +6678,7 @@ type CapReached struct {
 
 func (x *CapReached) Reset() {
 	*x = CapReached{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6619,7 +6690,7 @@ func (x *CapReached) String() string {
 func (*CapReached) ProtoMessage() {}
 
 func (x *CapReached) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[69]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6632,7 +6703,7 @@ func (x *CapReached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapReached.ProtoReflect.Descriptor instead.
 func (*CapReached) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{69}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CapReached) GetPrincipal() string {
@@ -6688,7 +6759,7 @@ type OwnerUsage struct {
 
 func (x *OwnerUsage) Reset() {
 	*x = OwnerUsage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6700,7 +6771,7 @@ func (x *OwnerUsage) String() string {
 func (*OwnerUsage) ProtoMessage() {}
 
 func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[70]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6713,7 +6784,7 @@ func (x *OwnerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerUsage.ProtoReflect.Descriptor instead.
 func (*OwnerUsage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{70}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *OwnerUsage) GetOwner() string {
@@ -6747,7 +6818,7 @@ type Issuer struct {
 
 func (x *Issuer) Reset() {
 	*x = Issuer{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6759,7 +6830,7 @@ func (x *Issuer) String() string {
 func (*Issuer) ProtoMessage() {}
 
 func (x *Issuer) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[71]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6772,7 +6843,7 @@ func (x *Issuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
 func (*Issuer) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{71}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Issuer) GetName() string {
@@ -6824,7 +6895,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6836,7 +6907,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[72]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6849,7 +6920,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{72}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Usage) GetOf() string {
@@ -6889,7 +6960,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +6972,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[73]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +6985,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{73}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Disk) GetFreeBytes() uint64 {
@@ -6966,7 +7037,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6978,7 +7049,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[74]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6991,7 +7062,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{74}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Certificate) GetTo() string {
@@ -7023,7 +7094,7 @@ type ExpectationsRequest struct {
 
 func (x *ExpectationsRequest) Reset() {
 	*x = ExpectationsRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7035,7 +7106,7 @@ func (x *ExpectationsRequest) String() string {
 func (*ExpectationsRequest) ProtoMessage() {}
 
 func (x *ExpectationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[75]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7048,7 +7119,7 @@ func (x *ExpectationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectationsRequest.ProtoReflect.Descriptor instead.
 func (*ExpectationsRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{75}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
 }
 
 type ExpectationsResponse struct {
@@ -7061,7 +7132,7 @@ type ExpectationsResponse struct {
 
 func (x *ExpectationsResponse) Reset() {
 	*x = ExpectationsResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7073,7 +7144,7 @@ func (x *ExpectationsResponse) String() string {
 func (*ExpectationsResponse) ProtoMessage() {}
 
 func (x *ExpectationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[76]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7086,7 +7157,7 @@ func (x *ExpectationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectationsResponse.ProtoReflect.Descriptor instead.
 func (*ExpectationsResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{76}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ExpectationsResponse) GetVerdicts() []*Verdict {
@@ -7099,17 +7170,18 @@ func (x *ExpectationsResponse) GetVerdicts() []*Verdict {
 // Verdict says whether an expectation is met, and why.
 type Verdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "lock", "prefix" or "member".
+	// "lock", "prefix", "group", "member" or "file". More may be added.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// What is expected, in words, such as "succeeds every 26h".
 	Rules string `protobuf:"bytes,3,opt,name=rules,proto3" json:"rules,omitempty"`
-	// Whether it comes from the operator's file. The others are a member that is down and a lock
-	// that keeps expiring, and are listed only while they are unmet.
+	// Whether it comes from the operator's file. The others are wrong by any definition, such as a
+	// member that is down, and are listed only while they are unmet.
 	Declared bool `protobuf:"varint,4,opt,name=declared,proto3" json:"declared,omitempty"`
 	Met      bool `protobuf:"varint,5,opt,name=met,proto3" json:"met,omitempty"`
 	// Why it is unmet: "not-run", "denied", "failed", "lost", "no-outcome", "runs-long", "vacant",
-	// "crashing", "refused", "expiring", "down" or "upgrading". More may be added.
+	// "crashing", "refused", "waiting", "failing", "unowned", "expiring", "invalid", "down" or
+	// "upgrading". More may be added.
 	Cause string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
 	// A sentence for people, also if it is met. It may contain other clients' text.
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -7121,7 +7193,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7205,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[77]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7218,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{77}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Verdict) GetKind() string {
@@ -7213,7 +7285,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7225,7 +7297,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[78]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7238,7 +7310,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{78}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
 }
 
 type WhoAmIResponse struct {
@@ -7257,7 +7329,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7269,7 +7341,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[79]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7282,7 +7354,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{79}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *WhoAmIResponse) GetPrincipal() string {
@@ -7327,7 +7399,7 @@ type Allowed struct {
 
 func (x *Allowed) Reset() {
 	*x = Allowed{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7339,7 +7411,7 @@ func (x *Allowed) String() string {
 func (*Allowed) ProtoMessage() {}
 
 func (x *Allowed) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[80]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7352,7 +7424,7 @@ func (x *Allowed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allowed.ProtoReflect.Descriptor instead.
 func (*Allowed) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{80}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Allowed) GetVerb() string {
@@ -7390,7 +7462,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7402,7 +7474,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[81]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7487,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{81}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AddMemberRequest) GetId() string {
@@ -7448,7 +7520,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +7532,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[82]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +7545,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{82}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AddMemberResponse) GetClusterId() string {
@@ -7492,7 +7564,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7504,7 +7576,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[83]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7517,7 +7589,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{83}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *PromoteMemberRequest) GetId() string {
@@ -7535,7 +7607,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7547,7 +7619,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[84]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7560,7 +7632,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{84}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
 }
 
 type RemoveMemberRequest struct {
@@ -7572,7 +7644,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7584,7 +7656,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[85]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7597,7 +7669,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{85}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -7615,7 +7687,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7627,7 +7699,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[86]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7640,7 +7712,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{86}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{87}
 }
 
 type TransferLeadershipRequest struct {
@@ -7653,7 +7725,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7665,7 +7737,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[87]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7678,7 +7750,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{87}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -7697,7 +7769,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7709,7 +7781,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[88]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7722,7 +7794,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{88}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -7740,7 +7812,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7752,7 +7824,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[89]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7765,7 +7837,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{89}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{90}
 }
 
 type BackupResponse struct {
@@ -7778,7 +7850,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +7862,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[90]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +7875,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{90}
+	return file_distlock_v1_distlock_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BackupResponse) GetChunk() []byte {
@@ -7834,7 +7906,7 @@ type KeepAliveResponse_Result struct {
 
 func (x *KeepAliveResponse_Result) Reset() {
 	*x = KeepAliveResponse_Result{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[96]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7846,7 +7918,7 @@ func (x *KeepAliveResponse_Result) String() string {
 func (*KeepAliveResponse_Result) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[96]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +7997,7 @@ type KeepAliveResponse_Request struct {
 
 func (x *KeepAliveResponse_Request) Reset() {
 	*x = KeepAliveResponse_Request{}
-	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7937,7 +8009,7 @@ func (x *KeepAliveResponse_Request) String() string {
 func (*KeepAliveResponse_Request) ProtoMessage() {}
 
 func (x *KeepAliveResponse_Request) ProtoReflect() protoreflect.Message {
-	mi := &file_distlock_v1_distlock_proto_msgTypes[97]
+	mi := &file_distlock_v1_distlock_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8552,7 +8624,7 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\tsync_time\x18\v \x01(\v2\x19.google.protobuf.DurationR\bsyncTime\x12\x18\n" +
 	"\atrouble\x18\f \x01(\tR\atrouble\"2\n" +
 	"\rHealthRequest\x12!\n" +
-	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\x9b\x06\n" +
+	"\fdigest_index\x18\x01 \x01(\x04R\vdigestIndex\"\xdd\x06\n" +
 	"\x0eHealthResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -8571,7 +8643,12 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\bmistakes\x18\x0e \x03(\tR\bmistakes\x120\n" +
 	"\x06tokens\x18\x0f \x03(\v2\x18.distlock.v1.TokenExpiryR\x06tokens\x123\n" +
 	"\tconsumers\x18\x10 \x03(\v2\x15.distlock.v1.ConsumerR\tconsumers\x12O\n" +
-	"\x13client_certificates\x18\x11 \x03(\v2\x1e.distlock.v1.CertificateExpiryR\x12clientCertificates\"\xa4\x01\n" +
+	"\x13client_certificates\x18\x11 \x03(\v2\x1e.distlock.v1.CertificateExpiryR\x12clientCertificates\x12@\n" +
+	"\x0efailed_reloads\x18\x12 \x03(\v2\x19.distlock.v1.FailedReloadR\rfailedReloads\"_\n" +
+	"\fFailedReload\x12\x12\n" +
+	"\x04what\x18\x01 \x01(\tR\x04what\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12%\n" +
+	"\x0eprevents_start\x18\x03 \x01(\bR\rpreventsStart\"\xa4\x01\n" +
 	"\bConsumer\x12\x0e\n" +
 	"\x02of\x18\x01 \x01(\tR\x02of\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +
@@ -8740,7 +8817,7 @@ func file_distlock_v1_distlock_proto_rawDescGZIP() []byte {
 }
 
 var file_distlock_v1_distlock_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_distlock_v1_distlock_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_distlock_v1_distlock_proto_goTypes = []any{
 	(Consistency)(0),                   // 0: distlock.v1.Consistency
 	(Mode)(0),                          // 1: distlock.v1.Mode
@@ -8815,252 +8892,254 @@ var file_distlock_v1_distlock_proto_goTypes = []any{
 	(*Member)(nil),                     // 70: distlock.v1.Member
 	(*HealthRequest)(nil),              // 71: distlock.v1.HealthRequest
 	(*HealthResponse)(nil),             // 72: distlock.v1.HealthResponse
-	(*Consumer)(nil),                   // 73: distlock.v1.Consumer
-	(*CertificateExpiry)(nil),          // 74: distlock.v1.CertificateExpiry
-	(*TokenExpiry)(nil),                // 75: distlock.v1.TokenExpiry
-	(*CapReached)(nil),                 // 76: distlock.v1.CapReached
-	(*OwnerUsage)(nil),                 // 77: distlock.v1.OwnerUsage
-	(*Issuer)(nil),                     // 78: distlock.v1.Issuer
-	(*Usage)(nil),                      // 79: distlock.v1.Usage
-	(*Disk)(nil),                       // 80: distlock.v1.Disk
-	(*Certificate)(nil),                // 81: distlock.v1.Certificate
-	(*ExpectationsRequest)(nil),        // 82: distlock.v1.ExpectationsRequest
-	(*ExpectationsResponse)(nil),       // 83: distlock.v1.ExpectationsResponse
-	(*Verdict)(nil),                    // 84: distlock.v1.Verdict
-	(*WhoAmIRequest)(nil),              // 85: distlock.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),             // 86: distlock.v1.WhoAmIResponse
-	(*Allowed)(nil),                    // 87: distlock.v1.Allowed
-	(*AddMemberRequest)(nil),           // 88: distlock.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 89: distlock.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),       // 90: distlock.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 91: distlock.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),        // 92: distlock.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 93: distlock.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 94: distlock.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 95: distlock.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 96: distlock.v1.BackupRequest
-	(*BackupResponse)(nil),             // 97: distlock.v1.BackupResponse
-	nil,                                // 98: distlock.v1.AcquireRequest.MetadataEntry
-	nil,                                // 99: distlock.v1.SetMetadataRequest.MetadataEntry
-	nil,                                // 100: distlock.v1.Holder.MetadataEntry
-	nil,                                // 101: distlock.v1.Waiter.MetadataEntry
-	nil,                                // 102: distlock.v1.GrantRequest.MetadataEntry
-	(*KeepAliveResponse_Result)(nil),   // 103: distlock.v1.KeepAliveResponse.Result
-	(*KeepAliveResponse_Request)(nil),  // 104: distlock.v1.KeepAliveResponse.Request
-	nil,                                // 105: distlock.v1.Lease.MetadataEntry
-	(*durationpb.Duration)(nil),        // 106: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 107: google.protobuf.Timestamp
+	(*FailedReload)(nil),               // 73: distlock.v1.FailedReload
+	(*Consumer)(nil),                   // 74: distlock.v1.Consumer
+	(*CertificateExpiry)(nil),          // 75: distlock.v1.CertificateExpiry
+	(*TokenExpiry)(nil),                // 76: distlock.v1.TokenExpiry
+	(*CapReached)(nil),                 // 77: distlock.v1.CapReached
+	(*OwnerUsage)(nil),                 // 78: distlock.v1.OwnerUsage
+	(*Issuer)(nil),                     // 79: distlock.v1.Issuer
+	(*Usage)(nil),                      // 80: distlock.v1.Usage
+	(*Disk)(nil),                       // 81: distlock.v1.Disk
+	(*Certificate)(nil),                // 82: distlock.v1.Certificate
+	(*ExpectationsRequest)(nil),        // 83: distlock.v1.ExpectationsRequest
+	(*ExpectationsResponse)(nil),       // 84: distlock.v1.ExpectationsResponse
+	(*Verdict)(nil),                    // 85: distlock.v1.Verdict
+	(*WhoAmIRequest)(nil),              // 86: distlock.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),             // 87: distlock.v1.WhoAmIResponse
+	(*Allowed)(nil),                    // 88: distlock.v1.Allowed
+	(*AddMemberRequest)(nil),           // 89: distlock.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 90: distlock.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),       // 91: distlock.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 92: distlock.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),        // 93: distlock.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 94: distlock.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 95: distlock.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 96: distlock.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 97: distlock.v1.BackupRequest
+	(*BackupResponse)(nil),             // 98: distlock.v1.BackupResponse
+	nil,                                // 99: distlock.v1.AcquireRequest.MetadataEntry
+	nil,                                // 100: distlock.v1.SetMetadataRequest.MetadataEntry
+	nil,                                // 101: distlock.v1.Holder.MetadataEntry
+	nil,                                // 102: distlock.v1.Waiter.MetadataEntry
+	nil,                                // 103: distlock.v1.GrantRequest.MetadataEntry
+	(*KeepAliveResponse_Result)(nil),   // 104: distlock.v1.KeepAliveResponse.Result
+	(*KeepAliveResponse_Request)(nil),  // 105: distlock.v1.KeepAliveResponse.Request
+	nil,                                // 106: distlock.v1.Lease.MetadataEntry
+	(*durationpb.Duration)(nil),        // 107: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 108: google.protobuf.Timestamp
 }
 var file_distlock_v1_distlock_proto_depIdxs = []int32{
 	1,   // 0: distlock.v1.AcquireRequest.mode:type_name -> distlock.v1.Mode
-	106, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
-	106, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
-	106, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
-	98,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
-	106, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
-	106, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
+	107, // 1: distlock.v1.AcquireRequest.ttl:type_name -> google.protobuf.Duration
+	107, // 2: distlock.v1.AcquireRequest.wait:type_name -> google.protobuf.Duration
+	107, // 3: distlock.v1.AcquireRequest.lock_delay:type_name -> google.protobuf.Duration
+	99,  // 4: distlock.v1.AcquireRequest.metadata:type_name -> distlock.v1.AcquireRequest.MetadataEntry
+	107, // 5: distlock.v1.AcquireRequest.hold_at_most:type_name -> google.protobuf.Duration
+	107, // 6: distlock.v1.AcquireRequest.hold_at_least:type_name -> google.protobuf.Duration
 	9,   // 7: distlock.v1.AcquireResponse.hold:type_name -> distlock.v1.Hold
-	106, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
+	107, // 8: distlock.v1.Hold.ttl:type_name -> google.protobuf.Duration
 	1,   // 9: distlock.v1.Hold.mode:type_name -> distlock.v1.Mode
 	10,  // 10: distlock.v1.Hold.locks:type_name -> distlock.v1.HeldLock
-	107, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
-	106, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
+	108, // 11: distlock.v1.Hold.granted_at:type_name -> google.protobuf.Timestamp
+	107, // 12: distlock.v1.Hold.hold_at_most:type_name -> google.protobuf.Duration
 	13,  // 13: distlock.v1.ReleaseRequest.outcome:type_name -> distlock.v1.Outcome
-	99,  // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
-	106, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
-	106, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
+	100, // 14: distlock.v1.SetMetadataRequest.metadata:type_name -> distlock.v1.SetMetadataRequest.MetadataEntry
+	107, // 15: distlock.v1.RecallRequest.within:type_name -> google.protobuf.Duration
+	107, // 16: distlock.v1.Recall.remaining:type_name -> google.protobuf.Duration
 	0,   // 17: distlock.v1.GetRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 18: distlock.v1.GetResponse.lock:type_name -> distlock.v1.Lock
 	0,   // 19: distlock.v1.ListRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 20: distlock.v1.ListResponse.locks:type_name -> distlock.v1.Lock
 	27,  // 21: distlock.v1.Lock.holders:type_name -> distlock.v1.Holder
 	28,  // 22: distlock.v1.Lock.waiters:type_name -> distlock.v1.Waiter
-	106, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
-	106, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
+	107, // 23: distlock.v1.Lock.delay_remaining:type_name -> google.protobuf.Duration
+	107, // 24: distlock.v1.Lock.min_hold_remaining:type_name -> google.protobuf.Duration
 	26,  // 25: distlock.v1.Lock.refusals:type_name -> distlock.v1.Refusals
-	107, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
-	107, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
+	108, // 26: distlock.v1.Refusals.since:type_name -> google.protobuf.Timestamp
+	108, // 27: distlock.v1.Refusals.last_at:type_name -> google.protobuf.Timestamp
 	1,   // 28: distlock.v1.Holder.mode:type_name -> distlock.v1.Mode
-	107, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
-	100, // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
-	106, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
+	108, // 29: distlock.v1.Holder.since:type_name -> google.protobuf.Timestamp
+	101, // 30: distlock.v1.Holder.metadata:type_name -> distlock.v1.Holder.MetadataEntry
+	107, // 31: distlock.v1.Holder.lock_delay:type_name -> google.protobuf.Duration
 	18,  // 32: distlock.v1.Holder.recall:type_name -> distlock.v1.Recall
-	106, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
-	106, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
+	107, // 33: distlock.v1.Holder.hold_at_most:type_name -> google.protobuf.Duration
+	107, // 34: distlock.v1.Holder.hold_remaining:type_name -> google.protobuf.Duration
 	1,   // 35: distlock.v1.Waiter.mode:type_name -> distlock.v1.Mode
-	107, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
-	101, // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
+	108, // 36: distlock.v1.Waiter.since:type_name -> google.protobuf.Timestamp
+	102, // 37: distlock.v1.Waiter.metadata:type_name -> distlock.v1.Waiter.MetadataEntry
 	3,   // 38: distlock.v1.Waiter.reason:type_name -> distlock.v1.WaitReason
 	0,   // 39: distlock.v1.ExplainRequest.consistency:type_name -> distlock.v1.Consistency
 	25,  // 40: distlock.v1.ExplainResponse.lock:type_name -> distlock.v1.Lock
 	31,  // 41: distlock.v1.ExplainResponse.parties:type_name -> distlock.v1.Party
 	1,   // 42: distlock.v1.Party.mode:type_name -> distlock.v1.Mode
-	107, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
+	108, // 43: distlock.v1.Party.since:type_name -> google.protobuf.Timestamp
 	5,   // 44: distlock.v1.Party.renewal:type_name -> distlock.v1.Party.Renewal
-	106, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
+	107, // 45: distlock.v1.Party.lease_remaining:type_name -> google.protobuf.Duration
 	18,  // 46: distlock.v1.Party.recall:type_name -> distlock.v1.Recall
-	106, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
+	107, // 47: distlock.v1.Party.hold_remaining:type_name -> google.protobuf.Duration
 	32,  // 48: distlock.v1.Party.blockers:type_name -> distlock.v1.Blocker
 	3,   // 49: distlock.v1.Blocker.reason:type_name -> distlock.v1.WaitReason
-	106, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
-	106, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
+	107, // 50: distlock.v1.Blocker.delay_remaining:type_name -> google.protobuf.Duration
+	107, // 51: distlock.v1.Blocker.min_hold_remaining:type_name -> google.protobuf.Duration
 	18,  // 52: distlock.v1.CheckTokenResponse.recall:type_name -> distlock.v1.Recall
 	39,  // 53: distlock.v1.WatchResponse.events:type_name -> distlock.v1.Event
 	6,   // 54: distlock.v1.Event.kind:type_name -> distlock.v1.Event.Kind
 	1,   // 55: distlock.v1.Event.mode:type_name -> distlock.v1.Mode
 	2,   // 56: distlock.v1.Event.cause:type_name -> distlock.v1.EndCause
-	107, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
-	106, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
-	106, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
+	108, // 57: distlock.v1.Event.time:type_name -> google.protobuf.Timestamp
+	107, // 58: distlock.v1.Event.delay:type_name -> google.protobuf.Duration
+	107, // 59: distlock.v1.Event.within:type_name -> google.protobuf.Duration
 	13,  // 60: distlock.v1.Event.outcome:type_name -> distlock.v1.Outcome
-	107, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
-	107, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
-	107, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
+	108, // 61: distlock.v1.HistoryRequest.since:type_name -> google.protobuf.Timestamp
+	108, // 62: distlock.v1.HistoryRequest.until:type_name -> google.protobuf.Timestamp
+	108, // 63: distlock.v1.HistoryRequest.at:type_name -> google.protobuf.Timestamp
 	0,   // 64: distlock.v1.HistoryRequest.consistency:type_name -> distlock.v1.Consistency
 	4,   // 65: distlock.v1.HistoryRequest.filter:type_name -> distlock.v1.HistoryFilter
 	43,  // 66: distlock.v1.HistoryResponse.entries:type_name -> distlock.v1.HistoryEntry
-	107, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
+	108, // 67: distlock.v1.HistoryResponse.since:type_name -> google.protobuf.Timestamp
 	46,  // 68: distlock.v1.HistoryResponse.gaps:type_name -> distlock.v1.HistoryGap
 	42,  // 69: distlock.v1.HistoryResponse.closed_periods:type_name -> distlock.v1.HistoryClosedPeriod
 	4,   // 70: distlock.v1.HistoryResponse.filter:type_name -> distlock.v1.HistoryFilter
-	107, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
-	107, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
-	106, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
+	108, // 71: distlock.v1.HistoryClosedPeriod.closed_at:type_name -> google.protobuf.Timestamp
+	108, // 72: distlock.v1.HistoryClosedPeriod.ended_at:type_name -> google.protobuf.Timestamp
+	107, // 73: distlock.v1.HistoryClosedPeriod.hold_at_least:type_name -> google.protobuf.Duration
 	2,   // 74: distlock.v1.HistoryClosedPeriod.cause:type_name -> distlock.v1.EndCause
 	1,   // 75: distlock.v1.HistoryEntry.mode:type_name -> distlock.v1.Mode
-	107, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
-	107, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
-	107, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
-	106, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
+	108, // 76: distlock.v1.HistoryEntry.queued_at:type_name -> google.protobuf.Timestamp
+	108, // 77: distlock.v1.HistoryEntry.granted_at:type_name -> google.protobuf.Timestamp
+	108, // 78: distlock.v1.HistoryEntry.ended_at:type_name -> google.protobuf.Timestamp
+	107, // 79: distlock.v1.HistoryEntry.waited:type_name -> google.protobuf.Duration
 	45,  // 80: distlock.v1.HistoryEntry.waited_for:type_name -> distlock.v1.HistoryHolder
 	2,   // 81: distlock.v1.HistoryEntry.cause:type_name -> distlock.v1.EndCause
 	44,  // 82: distlock.v1.HistoryEntry.recall:type_name -> distlock.v1.HistoryRecall
 	13,  // 83: distlock.v1.HistoryEntry.outcome:type_name -> distlock.v1.Outcome
-	107, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
-	107, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
-	107, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	106, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
-	102, // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
-	106, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
-	103, // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
-	104, // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
+	108, // 84: distlock.v1.HistoryRecall.at:type_name -> google.protobuf.Timestamp
+	108, // 85: distlock.v1.HistoryGap.since:type_name -> google.protobuf.Timestamp
+	108, // 86: distlock.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	107, // 87: distlock.v1.GrantRequest.ttl:type_name -> google.protobuf.Duration
+	103, // 88: distlock.v1.GrantRequest.metadata:type_name -> distlock.v1.GrantRequest.MetadataEntry
+	107, // 89: distlock.v1.GrantResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 90: distlock.v1.KeepAliveResponse.results:type_name -> distlock.v1.KeepAliveResponse.Result
+	105, // 91: distlock.v1.KeepAliveResponse.requests:type_name -> distlock.v1.KeepAliveResponse.Request
 	2,   // 92: distlock.v1.Loss.cause:type_name -> distlock.v1.EndCause
 	0,   // 93: distlock.v1.GetLeaseRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 94: distlock.v1.GetLeaseResponse.lease:type_name -> distlock.v1.Lease
 	0,   // 95: distlock.v1.ListLeasesRequest.consistency:type_name -> distlock.v1.Consistency
 	58,  // 96: distlock.v1.ListLeasesResponse.leases:type_name -> distlock.v1.Lease
-	106, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
-	106, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
-	105, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
-	107, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
+	107, // 97: distlock.v1.Lease.ttl:type_name -> google.protobuf.Duration
+	107, // 98: distlock.v1.Lease.remaining:type_name -> google.protobuf.Duration
+	106, // 99: distlock.v1.Lease.metadata:type_name -> distlock.v1.Lease.MetadataEntry
+	108, // 100: distlock.v1.Lease.granted_at:type_name -> google.protobuf.Timestamp
 	9,   // 101: distlock.v1.Lease.holds:type_name -> distlock.v1.Hold
 	2,   // 102: distlock.v1.Problem.cause:type_name -> distlock.v1.EndCause
-	107, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
+	108, // 103: distlock.v1.Problem.ended_at:type_name -> google.protobuf.Timestamp
 	60,  // 104: distlock.v1.Problem.obstacles:type_name -> distlock.v1.Obstacle
 	61,  // 105: distlock.v1.Problem.circle:type_name -> distlock.v1.Link
 	27,  // 106: distlock.v1.Obstacle.holders:type_name -> distlock.v1.Holder
 	28,  // 107: distlock.v1.Obstacle.ahead:type_name -> distlock.v1.Waiter
-	106, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
-	106, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
+	107, // 108: distlock.v1.Obstacle.delay_remaining:type_name -> google.protobuf.Duration
+	107, // 109: distlock.v1.Obstacle.min_hold_remaining:type_name -> google.protobuf.Duration
 	70,  // 110: distlock.v1.StatusResponse.members:type_name -> distlock.v1.Member
-	107, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
+	108, // 111: distlock.v1.StatusResponse.started_at:type_name -> google.protobuf.Timestamp
 	69,  // 112: distlock.v1.StatusResponse.restored:type_name -> distlock.v1.Restored
 	68,  // 113: distlock.v1.StatusResponse.terms:type_name -> distlock.v1.Term
 	67,  // 114: distlock.v1.StatusResponse.history:type_name -> distlock.v1.HistoryStatus
 	64,  // 115: distlock.v1.StatusResponse.settings:type_name -> distlock.v1.SettingsComparison
 	65,  // 116: distlock.v1.SettingsComparison.differences:type_name -> distlock.v1.SettingDifference
 	66,  // 117: distlock.v1.SettingDifference.variants:type_name -> distlock.v1.SettingVariant
-	107, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
-	107, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
-	107, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
-	107, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
-	106, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
-	106, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
-	107, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
-	79,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
-	80,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
-	81,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
-	78,  // 128: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
-	76,  // 129: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
+	108, // 118: distlock.v1.HistoryStatus.since:type_name -> google.protobuf.Timestamp
+	108, // 119: distlock.v1.Term.seen_at:type_name -> google.protobuf.Timestamp
+	108, // 120: distlock.v1.Restored.at:type_name -> google.protobuf.Timestamp
+	108, // 121: distlock.v1.Restored.backup_at:type_name -> google.protobuf.Timestamp
+	107, // 122: distlock.v1.Restored.grace_remaining:type_name -> google.protobuf.Duration
+	107, // 123: distlock.v1.Member.sync_time:type_name -> google.protobuf.Duration
+	108, // 124: distlock.v1.HealthResponse.time:type_name -> google.protobuf.Timestamp
+	80,  // 125: distlock.v1.HealthResponse.usage:type_name -> distlock.v1.Usage
+	81,  // 126: distlock.v1.HealthResponse.disk:type_name -> distlock.v1.Disk
+	82,  // 127: distlock.v1.HealthResponse.certificates:type_name -> distlock.v1.Certificate
+	79,  // 128: distlock.v1.HealthResponse.issuers:type_name -> distlock.v1.Issuer
+	77,  // 129: distlock.v1.HealthResponse.caps:type_name -> distlock.v1.CapReached
 	26,  // 130: distlock.v1.HealthResponse.refused_locks:type_name -> distlock.v1.Refusals
 	26,  // 131: distlock.v1.HealthResponse.refused_principals:type_name -> distlock.v1.Refusals
-	75,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
-	73,  // 133: distlock.v1.HealthResponse.consumers:type_name -> distlock.v1.Consumer
-	74,  // 134: distlock.v1.HealthResponse.client_certificates:type_name -> distlock.v1.CertificateExpiry
-	107, // 135: distlock.v1.CertificateExpiry.expires_at:type_name -> google.protobuf.Timestamp
-	107, // 136: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
-	77,  // 137: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
-	106, // 138: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
-	106, // 139: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
-	107, // 140: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
-	107, // 141: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
-	84,  // 142: distlock.v1.ExpectationsResponse.verdicts:type_name -> distlock.v1.Verdict
-	107, // 143: distlock.v1.Verdict.last_success_at:type_name -> google.protobuf.Timestamp
-	87,  // 144: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
-	107, // 145: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
-	106, // 146: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
-	59,  // 147: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
-	51,  // 148: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
-	18,  // 149: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
-	106, // 150: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
-	59,  // 151: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
-	7,   // 152: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
-	11,  // 153: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
-	19,  // 154: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
-	21,  // 155: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
-	29,  // 156: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
-	23,  // 157: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
-	33,  // 158: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
-	35,  // 159: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
-	14,  // 160: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
-	16,  // 161: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
-	37,  // 162: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
-	40,  // 163: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
-	82,  // 164: distlock.v1.LockService.Expectations:input_type -> distlock.v1.ExpectationsRequest
-	47,  // 165: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
-	49,  // 166: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
-	52,  // 167: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
-	54,  // 168: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
-	56,  // 169: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
-	62,  // 170: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
-	71,  // 171: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
-	85,  // 172: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
-	88,  // 173: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
-	90,  // 174: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
-	92,  // 175: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
-	94,  // 176: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
-	96,  // 177: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
-	8,   // 178: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
-	12,  // 179: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
-	20,  // 180: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
-	22,  // 181: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
-	30,  // 182: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
-	24,  // 183: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
-	34,  // 184: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
-	36,  // 185: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
-	15,  // 186: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
-	17,  // 187: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
-	38,  // 188: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
-	41,  // 189: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
-	83,  // 190: distlock.v1.LockService.Expectations:output_type -> distlock.v1.ExpectationsResponse
-	48,  // 191: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
-	50,  // 192: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
-	53,  // 193: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
-	55,  // 194: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
-	57,  // 195: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
-	63,  // 196: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
-	72,  // 197: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
-	86,  // 198: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
-	89,  // 199: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
-	91,  // 200: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
-	93,  // 201: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
-	95,  // 202: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
-	97,  // 203: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
-	178, // [178:204] is the sub-list for method output_type
-	152, // [152:178] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	76,  // 132: distlock.v1.HealthResponse.tokens:type_name -> distlock.v1.TokenExpiry
+	74,  // 133: distlock.v1.HealthResponse.consumers:type_name -> distlock.v1.Consumer
+	75,  // 134: distlock.v1.HealthResponse.client_certificates:type_name -> distlock.v1.CertificateExpiry
+	73,  // 135: distlock.v1.HealthResponse.failed_reloads:type_name -> distlock.v1.FailedReload
+	108, // 136: distlock.v1.CertificateExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	108, // 137: distlock.v1.TokenExpiry.expires_at:type_name -> google.protobuf.Timestamp
+	78,  // 138: distlock.v1.CapReached.owners:type_name -> distlock.v1.OwnerUsage
+	107, // 139: distlock.v1.Disk.sync_median:type_name -> google.protobuf.Duration
+	107, // 140: distlock.v1.Disk.sync_p99:type_name -> google.protobuf.Duration
+	108, // 141: distlock.v1.Certificate.ends:type_name -> google.protobuf.Timestamp
+	108, // 142: distlock.v1.Certificate.from:type_name -> google.protobuf.Timestamp
+	85,  // 143: distlock.v1.ExpectationsResponse.verdicts:type_name -> distlock.v1.Verdict
+	108, // 144: distlock.v1.Verdict.last_success_at:type_name -> google.protobuf.Timestamp
+	88,  // 145: distlock.v1.WhoAmIResponse.allowed:type_name -> distlock.v1.Allowed
+	108, // 146: distlock.v1.WhoAmIResponse.token_expires_at:type_name -> google.protobuf.Timestamp
+	107, // 147: distlock.v1.KeepAliveResponse.Result.ttl:type_name -> google.protobuf.Duration
+	59,  // 148: distlock.v1.KeepAliveResponse.Result.problem:type_name -> distlock.v1.Problem
+	51,  // 149: distlock.v1.KeepAliveResponse.Result.lost:type_name -> distlock.v1.Loss
+	18,  // 150: distlock.v1.KeepAliveResponse.Result.recalls:type_name -> distlock.v1.Recall
+	107, // 151: distlock.v1.KeepAliveResponse.Request.ttl:type_name -> google.protobuf.Duration
+	59,  // 152: distlock.v1.KeepAliveResponse.Request.problem:type_name -> distlock.v1.Problem
+	7,   // 153: distlock.v1.LockService.Acquire:input_type -> distlock.v1.AcquireRequest
+	11,  // 154: distlock.v1.LockService.Release:input_type -> distlock.v1.ReleaseRequest
+	19,  // 155: distlock.v1.LockService.Abandon:input_type -> distlock.v1.AbandonRequest
+	21,  // 156: distlock.v1.LockService.Get:input_type -> distlock.v1.GetRequest
+	29,  // 157: distlock.v1.LockService.Explain:input_type -> distlock.v1.ExplainRequest
+	23,  // 158: distlock.v1.LockService.List:input_type -> distlock.v1.ListRequest
+	33,  // 159: distlock.v1.LockService.CheckToken:input_type -> distlock.v1.CheckTokenRequest
+	35,  // 160: distlock.v1.LockService.ForceRelease:input_type -> distlock.v1.ForceReleaseRequest
+	14,  // 161: distlock.v1.LockService.SetMetadata:input_type -> distlock.v1.SetMetadataRequest
+	16,  // 162: distlock.v1.LockService.Recall:input_type -> distlock.v1.RecallRequest
+	37,  // 163: distlock.v1.LockService.Watch:input_type -> distlock.v1.WatchRequest
+	40,  // 164: distlock.v1.LockService.History:input_type -> distlock.v1.HistoryRequest
+	83,  // 165: distlock.v1.LockService.Expectations:input_type -> distlock.v1.ExpectationsRequest
+	47,  // 166: distlock.v1.LeaseService.Grant:input_type -> distlock.v1.GrantRequest
+	49,  // 167: distlock.v1.LeaseService.KeepAlive:input_type -> distlock.v1.KeepAliveRequest
+	52,  // 168: distlock.v1.LeaseService.Revoke:input_type -> distlock.v1.RevokeRequest
+	54,  // 169: distlock.v1.LeaseService.Get:input_type -> distlock.v1.GetLeaseRequest
+	56,  // 170: distlock.v1.LeaseService.List:input_type -> distlock.v1.ListLeasesRequest
+	62,  // 171: distlock.v1.ClusterService.Status:input_type -> distlock.v1.StatusRequest
+	71,  // 172: distlock.v1.ClusterService.Health:input_type -> distlock.v1.HealthRequest
+	86,  // 173: distlock.v1.ClusterService.WhoAmI:input_type -> distlock.v1.WhoAmIRequest
+	89,  // 174: distlock.v1.ClusterService.AddMember:input_type -> distlock.v1.AddMemberRequest
+	91,  // 175: distlock.v1.ClusterService.PromoteMember:input_type -> distlock.v1.PromoteMemberRequest
+	93,  // 176: distlock.v1.ClusterService.RemoveMember:input_type -> distlock.v1.RemoveMemberRequest
+	95,  // 177: distlock.v1.ClusterService.TransferLeadership:input_type -> distlock.v1.TransferLeadershipRequest
+	97,  // 178: distlock.v1.ClusterService.Backup:input_type -> distlock.v1.BackupRequest
+	8,   // 179: distlock.v1.LockService.Acquire:output_type -> distlock.v1.AcquireResponse
+	12,  // 180: distlock.v1.LockService.Release:output_type -> distlock.v1.ReleaseResponse
+	20,  // 181: distlock.v1.LockService.Abandon:output_type -> distlock.v1.AbandonResponse
+	22,  // 182: distlock.v1.LockService.Get:output_type -> distlock.v1.GetResponse
+	30,  // 183: distlock.v1.LockService.Explain:output_type -> distlock.v1.ExplainResponse
+	24,  // 184: distlock.v1.LockService.List:output_type -> distlock.v1.ListResponse
+	34,  // 185: distlock.v1.LockService.CheckToken:output_type -> distlock.v1.CheckTokenResponse
+	36,  // 186: distlock.v1.LockService.ForceRelease:output_type -> distlock.v1.ForceReleaseResponse
+	15,  // 187: distlock.v1.LockService.SetMetadata:output_type -> distlock.v1.SetMetadataResponse
+	17,  // 188: distlock.v1.LockService.Recall:output_type -> distlock.v1.RecallResponse
+	38,  // 189: distlock.v1.LockService.Watch:output_type -> distlock.v1.WatchResponse
+	41,  // 190: distlock.v1.LockService.History:output_type -> distlock.v1.HistoryResponse
+	84,  // 191: distlock.v1.LockService.Expectations:output_type -> distlock.v1.ExpectationsResponse
+	48,  // 192: distlock.v1.LeaseService.Grant:output_type -> distlock.v1.GrantResponse
+	50,  // 193: distlock.v1.LeaseService.KeepAlive:output_type -> distlock.v1.KeepAliveResponse
+	53,  // 194: distlock.v1.LeaseService.Revoke:output_type -> distlock.v1.RevokeResponse
+	55,  // 195: distlock.v1.LeaseService.Get:output_type -> distlock.v1.GetLeaseResponse
+	57,  // 196: distlock.v1.LeaseService.List:output_type -> distlock.v1.ListLeasesResponse
+	63,  // 197: distlock.v1.ClusterService.Status:output_type -> distlock.v1.StatusResponse
+	72,  // 198: distlock.v1.ClusterService.Health:output_type -> distlock.v1.HealthResponse
+	87,  // 199: distlock.v1.ClusterService.WhoAmI:output_type -> distlock.v1.WhoAmIResponse
+	90,  // 200: distlock.v1.ClusterService.AddMember:output_type -> distlock.v1.AddMemberResponse
+	92,  // 201: distlock.v1.ClusterService.PromoteMember:output_type -> distlock.v1.PromoteMemberResponse
+	94,  // 202: distlock.v1.ClusterService.RemoveMember:output_type -> distlock.v1.RemoveMemberResponse
+	96,  // 203: distlock.v1.ClusterService.TransferLeadership:output_type -> distlock.v1.TransferLeadershipResponse
+	98,  // 204: distlock.v1.ClusterService.Backup:output_type -> distlock.v1.BackupResponse
+	179, // [179:205] is the sub-list for method output_type
+	153, // [153:179] is the sub-list for method input_type
+	153, // [153:153] is the sub-list for extension type_name
+	153, // [153:153] is the sub-list for extension extendee
+	0,   // [0:153] is the sub-list for field type_name
 }
 
 func init() { file_distlock_v1_distlock_proto_init() }
@@ -9074,7 +9153,7 @@ func file_distlock_v1_distlock_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_distlock_v1_distlock_proto_rawDesc), len(file_distlock_v1_distlock_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   99,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

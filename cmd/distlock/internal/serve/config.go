@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -42,7 +44,7 @@ This command changes nothing, and does not start or contact a server.`,
   distlock config check distlock.yaml --node-id n2
   distlock config check expectations.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if isList(args[0]) {
+			if isExpectations(args[0]) {
 				return checkExpectations(cmd.OutOrStdout(), args[0])
 			}
 			f.file.path = args[0]
@@ -65,11 +67,18 @@ This command changes nothing, and does not start or contact a server.`,
 	return cmd
 }
 
-// isList reports whether a file holds a YAML list, which a configuration file never does.
-func isList(path string) bool {
-	text, _ := userfile.Read(path) // the check of a configuration file reports both errors
+// commentedEntry matches an expectation that has been commented out.
+var commentedEntry = regexp.MustCompile(`#[# ]*- *\{? *(lock|prefix|group):`)
+
+// isExpectations reports whether a file holds a YAML list, which a configuration file never does. A file without content
+// is a valid configuration, so its name and its comments decide.
+func isExpectations(path string) bool {
+	text, _ := userfile.Read(path) // either check reports both errors
 	content, _ := yamlfile.Parse(text, "")
-	return content != nil && content.Kind == yaml.SequenceNode
+	if content == nil {
+		return strings.Contains(strings.ToLower(filepath.Base(path)), "expectation") || commentedEntry.Match(text)
+	}
+	return content.Kind == yaml.SequenceNode
 }
 
 func checkExpectations(w io.Writer, path string) error {

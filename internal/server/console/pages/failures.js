@@ -1,4 +1,4 @@
-// The failed and lost holds that no expectation covers. The list is neutral, because only the operator knows whether they matter.
+// The failed and lost holds that no unmet row covers. The list is neutral, because only the operator knows whether they matter.
 
 import { Failure, pages } from './api.js';
 import { bdi, h } from './dom.js';
@@ -31,23 +31,22 @@ export async function failedLocks() {
 /** @type {(a: Hold, b: Hold) => number} */
 const newestFirst = (a, b) => Date.parse(b.endedAt) - Date.parse(a.endedAt) || b.token - a.token;
 
+/** Returns the names of the locks that have such a verdict. @type {(verdicts: Verdict[], matches: (verdict: Verdict) => boolean) => Set<string>} */
+const locksWith = (verdicts, matches) => new Set(verdicts.filter(v => v.kind === 'lock' && matches(v)).map(v => v.name));
+
 /**
- * Folds the locks that have no verdict, newest first. A prefix's verdict replaces only that prefix's folded row:
- * it says nothing about failures, so it must not hide a job under the prefix.
+ * Folds the locks that have no unmet row, newest first. A met row hides nothing, because its entry may be newer than the failure.
  * @type {(holds: Hold[], verdicts: Verdict[]) => Row[]}
  */
 function uncoveredRows(holds, verdicts) {
-  const names = kind => verdicts.filter(v => v.kind === kind).map(v => v.name);
-  const locks = new Set(names('lock')), prefixes = names('prefix');
-  const isCovered = row => row.holds.length > 1 && prefixes.some(p => row.prefix.startsWith(p) && !row.prefix.includes('/', p.length));
-  const rows = fold(holds.filter(hold => !locks.has(hold.name))).filter(row => !isCovered(row));
+  const unmet = locksWith(verdicts, v => !v.met);
+  const rows = fold(holds.filter(hold => !unmet.has(hold.name)));
   for (const row of rows) row.holds.sort(newestFirst);
   return rows.sort((a, b) => newestFirst(a.holds[0], b.holds[0]));
 }
 
 /** Returns an entry for the file of expectations. @type {(row: Row) => string} */
-const entryFor = ({ prefix, holds }) =>
-  holds.length > 1 ? `- {prefix: ${yamlQuote(prefix)}, refused-at-most: 5%}` : `- {lock: ${yamlQuote(prefix)}, succeeds-every: 26h}`;
+const entryFor = ({ prefix }) => `- {lock: ${yamlQuote(prefix)}, succeeds-every: 26h}`;
 
 /** @type {(hold: Hold) => Node} */
 const lockLink = ({ name }) => h('a', { href: to.lock(name) }, bdi(name));
@@ -71,7 +70,7 @@ function coverage({ value, failure }, isEmpty) {
   return [
     isEmpty ? ['None in the last ', since(value.since), '.']
       : ['These locks failed or were lost in the last ', since(value.since), ', which may be normal. ',
-        'To have one checked, copy its line into the file of expectations and adjust the rule.'],
+        'To have a job checked, copy its line into the file of expectations and adjust the rule.'],
     value.gaps.length > 0 && ' The history has a gap, in which a lock may have failed or recovered.',
   ];
 }
@@ -80,6 +79,8 @@ function coverage({ value, failure }, isEmpty) {
 export function otherFailures(failed, verdicts, paint) {
   /** @type {Row[]} */
   let rows = [];
+  /** @type {Set<string>} the locks that have an entry */
+  let declared = new Set();
   let sources = [], limit = maxRows;
   /** @type {Set<string>} the prefixes whose locks are listed */
   const opened = new Set();
@@ -96,7 +97,7 @@ export function otherFailures(failed, verdicts, paint) {
       : lockLink(latest);
     return h('li', { key: `${isFolded} ${prefix}` },
       h('div', {}, h('p', { class: 'name' }, name), h('p', { class: 'quiet' }, ago(latest.endedAt), isFolded ? ', the latest ' : ', ', describe(latest))),
-      prefix && h('p', { class: 'entry-line' }, copyable(entryFor(row))),
+      !isFolded && !declared.has(prefix) && h('p', { class: 'entry-line' }, copyable(entryFor(row))),
       isOpen && unfolded(row));
   }
 
@@ -104,6 +105,7 @@ export function otherFailures(failed, verdicts, paint) {
     if (sources[0] !== failed.value || sources[1] !== verdicts.value) {
       sources = [failed.value, verdicts.value];
       rows = uncoveredRows(failed.value?.entries ?? [], verdicts.value ?? []);
+      declared = locksWith(verdicts.value ?? [], v => v.declared);
     }
     return h('section', { class: 'failures', key: 'failures' },
       h('h2', {}, 'Other failures'),

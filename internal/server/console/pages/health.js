@@ -72,5 +72,5 @@ export function verdictOf({ status, failure }) {
   if (!status) return { kind: 'free', label: 'checking', problems: [] };
   if (!status.leader) return { kind: 'lost', label: 'no leader', problems: noLeader(status) };
   const problems = [...faults(status), ...margin(status), ...differences(status)];
-  return problems.length ? { kind: 'lost', label: 'degraded', problems } : { kind: 'held', label: 'healthy', problems };
+  return problems.length ? { kind: 'lost', label: 'degraded', problems } : { kind: 'held', label: 'cluster healthy', problems };
 }

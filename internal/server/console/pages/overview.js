@@ -5,7 +5,6 @@ import { attention, readVerdicts } from './attention.js';
 import { bdi, h } from './dom.js';
 import { failedLocks, otherFailures } from './failures.js';
 import { ago, count, plural, since } from './format.js';
-import { Groups } from './groups.js';
 import { fetched } from './live.js';
 import { section } from './lock.js';
 import { Poll } from './poll.js';
@@ -132,15 +131,11 @@ export function overview(app) {
     ranked = null;
     paint();
   };
-  const groupSource = new Groups(live);
-  const awaited = new Poll(awaitedLocks, 1_000, changed), groups = new Poll(() => groupSource.read(), 3_000, paint);
+  const awaited = new Poll(awaitedLocks, 1_000, changed);
   const failed = new Poll(failedLocks, 5_000, paint); // a History call can make the server sync its disk
   const verdicts = new Poll(readVerdicts, 2_000, paint, 5_000);
-  const verdictTable = attention(app, verdicts, groups), failureList = otherFailures(failed, verdicts, paint);
-  live.onEvent = e => {
-    activity?.add(e);
-    groupSource.observe(e);
-  };
+  const verdictTable = attention(app, verdicts), failureList = otherFailures(failed, verdicts, paint);
+  live.onEvent = e => activity?.add(e);
   const endActivity = () => {
     activity?.close();
     activity = null;
@@ -155,7 +150,7 @@ export function overview(app) {
     render() {
       if (source !== live.locks) endActivity(); // the cache was reloaded, so events were missed
       if (!activity && live.state === 'live') [activity, source] = [new Activity(live, changed), live.locks];
-      if (live.read) for (const poll of [verdicts, failed, awaited, groups]) poll.tick(); // the watch must start first, so that no change is missed
+      if (live.read) for (const poll of [verdicts, failed, awaited]) poll.tick(); // the watch must start first, so that no change is missed
       ranked ??= rankLocks(awaited.value ?? new Map(), activity?.queued);
       const loading = !awaited.value && loadingState(live), locks = pulse.status?.locks;
       const none = text => h('p', { class: 'quiet' }, awaited.failure ? `Unavailable: ${awaited.failure.message}.` : awaited.value ? text : 'Loading locks');

@@ -145,10 +145,77 @@ func TestExpectationsAreReloaded(t *testing.T) {
 			writeExpectations(t, r.Config.Expectations, "- lock: job # the same\n  runs-at-most: 60m\n  succeeds-every: 1h")
 		}
 		time.Sleep(11 * time.Second)
-		wantVerdicts(t.Context(), leader, "job=")
+		wantVerdicts(t.Context(), leader, "expectations=invalid", "job=")
 		if differs() {
 			t.Errorf("settings = %v, want no difference", leader.Status().GetSettings())
 		}
+	})
+}
+
+func TestBadFileNeverPreventsAStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const good = "- {lock: job, succeeds-every: 32d}"
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithMetrics, withExpectations(t, good))
+		restart := func() {
+			if err := r.Stop(); err != nil {
+				t.Fatal(err)
+			}
+			r = rig.Start(t, func(c *server.Config) { *c = r.Config })
+		}
+		wantReport := func(want int) {
+			t.Helper()
+			health, err := r.Cluster().Health(t.Context(), &pb.HealthRequest{})
+			if failed := health.GetFailedReloads(); err != nil || len(failed) != want || (want > 0 && failed[0].GetPreventsStart()) {
+				t.Errorf("failed reloads = %v, %v; want %d, which prevent no start", failed, err, want)
+			}
+			text, _ := r.Scrape("/metrics")
+			isUnmet := strings.Contains(text, `distlock_expectation_unmet{cause="invalid",kind="file",name=""} 1`)
+			if !strings.Contains(text, fmt.Sprint(`distlock_last_reload_successful{what="expectations"} `, 1-want)) || isUnmet != (want > 0) {
+				t.Errorf("the metrics do not report %d failed reloads", want)
+			}
+		}
+		time.Sleep(time.Second)
+		runJob(r, "job", true)
+		success := wantVerdicts(t.Context(), r, "job=")[0].GetLastSuccessAt()
+		writeExpectations(t, r.Config.Expectations, "- {lock: job, succeeds-evry: 32d}")
+		r.Reload()
+		wantVerdicts(t.Context(), r, "expectations=invalid", "job=")
+		wantReport(1)
+		restart()
+		wantVerdicts(t.Context(), r, "expectations=invalid")
+		wantReport(1)
+		if err := os.Remove(r.Config.Expectations); err != nil {
+			t.Fatal(err)
+		}
+		restart()
+		time.Sleep(time.Minute)
+		writeExpectations(t, r.Config.Expectations, good)
+		time.Sleep(11 * time.Second)
+		if after := wantVerdicts(t.Context(), r, "job=")[0].GetLastSuccessAt(); success == nil || !after.AsTime().Equal(success.AsTime()) {
+			t.Errorf("last success = %v, want %v", after, success)
+		}
+		wantReport(0)
+	})
+}
+
+func TestWaitsAndGroupsSurviveAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := rig.StartThree(t, withExpectations(t, "- {prefix: orders/, waits-at-most: 1m}\n- {group: gone, vacant-at-most: 1m}"))
+		leader := all.Leader()
+		leader.Acquire("orders/stock", time.Hour)
+		leader.Acquire("gone/workers/1/0-0000000a", 5*time.Second)
+		leader.Acquire("short/workers/2/1-0000000a", time.Hour)
+		go all[1].Locks().Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"orders/stock"}, Ttl: rig.Span(time.Hour), WaitForever: true})
+		time.Sleep(50 * time.Second)
+		wantVerdicts(t.Context(), leader, "orders/=", "gone=")
+		time.Sleep(20 * time.Second)
+		want := []string{"orders/=waiting", "gone=vacant", "short=unowned"}
+		wantVerdicts(t.Context(), leader, want...)
+		if err := leader.Stop(); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second)
+		wantVerdicts(t.Context(), all[1], want...)
 	})
 }
 
@@ -164,14 +231,24 @@ func TestVerdictsHideUnreadableLocks(t *testing.T) {
 - {lock: b/job, runs-at-most: 1h}
 - {prefix: a/orders/, refused-at-most: 5%}
 - {prefix: a, refused-at-most: 5%}
-- {prefix: b/, refused-at-most: 5%}`))
+- {prefix: b/, refused-at-most: 5%}
+- {group: a/workers, vacant-at-most: 1h}
+- {group: b/workers, vacant-at-most: 1h}`))
 		time.Sleep(time.Second)
 		for range 3 {
 			g.Locks().Acquire(g.As(t, "token:op"), &pb.AcquireRequest{Names: []string{"b/secret"}, Ttl: rig.Span(time.Second)})
 			time.Sleep(2 * time.Second)
 		}
-		wantVerdicts(g.As(t, "token:op"), g.Server, "b/secret=expiring", "a/job=", "b/job=", "a/orders/=", "a=", "b/=")
-		wantVerdicts(g.As(t, "token:ann"), g.Server, "a/job=", "a/orders/=")
+		wantVerdicts(g.As(t, "token:op"), g.Server, "b/secret=expiring", "a/job=", "b/job=", "a/orders/=", "a=", "b/=", "a/workers=", "b/workers=")
+		wantVerdicts(g.As(t, "token:ann"), g.Server, "a/job=", "a/orders/=", "a/workers=")
+		writeExpectations(t, g.Config.Expectations, "- {lock: b/secret}")
+		g.Reload()
+		for principal, maySee := range map[string]bool{"token:op": true, "token:ann": false} {
+			resp, _ := g.Locks().Expectations(g.As(t, principal), &pb.ExpectationsRequest{})
+			if v := resp.GetVerdicts()[0]; v.GetKind() != "file" || strings.Contains(v.GetReason(), "b/secret") != maySee {
+				t.Errorf("%s sees %v, want the bad file, with its content: %t", principal, v, maySee)
+			}
+		}
 		_, err := g.Locks().Expectations(t.Context(), &pb.ExpectationsRequest{})
 		rig.CheckError(t, err, codes.PermissionDenied, "PERMISSION_DENIED")
 	})

@@ -42,6 +42,10 @@ func TestServerReadsTheExpectations(t *testing.T) {
 - {lock: "a: <b> #c", succeeds-every: 7d12h, runs-at-most: 1.5h}
 - {lock: "123", vacant-at-most: 90s}
 - {prefix: "123", refused-at-most: 0.5%}`: "a: <b> #c succeeds every 7d12h, runs at most 1h30m;123 vacant at most 1m30s;123 refused at most 0.5%;",
+		`expectations:
+- {lock: a, succeeds-every: 1w1d, during: Mon-Fri, never-fails: true}
+- {prefix: a, waits-at-most: 1m}
+- {group: a, vacant-at-most: 2m}`: "a succeeds every 8d during Mon-Fri UTC, never fails;a waits at most 1m;a vacant at most 2m;",
 	} {
 		file := filepath.Join(t.TempDir(), "expectations.yaml")
 		must(t, os.WriteFile(file, []byte(render(t, chart, values)[expectationsFile]), 0o600))
@@ -56,18 +60,21 @@ func TestServerReadsTheExpectations(t *testing.T) {
 	}
 }
 
-// TestInvalidExpectationsAreRejected covers what would keep a restarted pod from starting, and names that would never match.
+// TestInvalidExpectationsAreRejected covers what the server would reject, and names that would never match.
 func TestInvalidExpectationsAreRejected(t *testing.T) {
 	for list, want := range map[string]string{
 		"[{lock: a, succeed-every: 1h}]":                             "'succeed-every' not allowed",
 		"[{lock: 7, runs-at-most: 1h}]":                              "got number, want string",
-		"[{lock: a}]":                                                "expectations[0] must have either lock or prefix, and a rule",
+		"[{lock: a}]":                                                "expectations[0] must have either lock or prefix or group, and a rule",
 		"[{lock: a, prefix: b, refused-at-most: 5%}]":                "must have either lock or prefix",
 		"[{lock: '', runs-at-most: 1h}]":                             "1 to 512 bytes",
 		"[{prefix: a/*/b, refused-at-most: 5%}]":                     "without a *",
 		"[{lock: a/, refused-at-most: 5%}]":                          "looks like a prefix",
 		"[{lock: a, runs-at-most: 1h}, {lock: a, runs-at-most: 2h}]": `expectations[1] repeats "a"`,
 		"[{prefix: a, succeeds-every: 1h}]":                          "write lock instead of prefix",
+		"[{group: a, waits-at-most: 1h}]":                            "does not apply to a group",
+		"[{lock: a, never-fails: false}]":                            "and a rule",
+		"[{lock: a, never-fails: true, during: Mon}]":                "during needs succeeds-every",
 		"[{lock: a, succeeds-every: 26}]":                            "succeeds-every must be a duration such as 90s, 26h or 8d, got 26",
 		"[{lock: a, vacant-at-most: 500ms}]":                         "must be a duration",
 		"[{lock: a, refused-at-most: 100%}]":                         "must be a percentage",

@@ -90,7 +90,7 @@ func TestOverviewWithoutExpectations(t *testing.T) {
 	}
 	p.waitForAll(unmetNames, "outbox,crashes")
 	p.waitForAll(heading, "Needs attention (2)")
-	p.waitForText("1 item failing: TimeoutError; 1 item without an owner")
+	p.waitForText("1 item failing: TimeoutError")
 	p.waitFor(red + " > 0")
 
 	n.call("locks/force-release", object{"name": "outbox/items/a"}, "")
@@ -105,7 +105,7 @@ func TestOverviewWithoutExpectations(t *testing.T) {
 	p.waitForAll(".owner", "app-1")
 }
 
-// TestOverviewShowsVerdicts follows a row from unmet to met, and copies the lines of the other failures into the file.
+// TestOverviewShowsVerdicts follows a row from unmet to met, and copies the lines of the other failures into the file, which hides none.
 func TestOverviewShowsVerdicts(t *testing.T) {
 	const entries = "- {lock: jobs/backup, succeeds-every: 26h}\n- {lock: scheduler, vacant-at-most: 1s}\n- {prefix: shop/, refused-at-most: 5%}\n"
 	file := expectationsFile(t, entries)
@@ -120,14 +120,14 @@ func TestOverviewShowsVerdicts(t *testing.T) {
 	p.waitForAll(".attention td.status", "unmet,met,met")
 	p.waitForAll(".unmet .rules", "vacant at most 1s")
 	p.waitForText("nobody has held it exclusively for")
-	p.waitForAll(failureNames, "shop/report,shop/carts/* (11 locks)")
+	p.waitForAll(failureNames, "shop/report,shop/carts/* (11 locks),shop/* (11 locks),jobs/backup")
 
 	n.hold("scheduler", "web-1:1")
 	p.waitForAll(heading, "All 3 expectations are met")
 	p.waitFor("document.querySelector('.attention tbody > :first-child .success time')")
 
 	odd := []string{"true", "0x1F", "~", " a  b ", "a: b # c", `"\n'`, "a\n- b", "}, {", "\u2028\u0085\x7f\ufeff\U000e0001\U0001f600", "\u201cx\u201d"}
-	listed := 2
+	listed := 1
 	for _, name := range odd {
 		if hold, ok := n.try("locks/acquire", object{"names": []string{name}, "ttl": "1h"})["hold"].(object); ok { // only legacy data can have the others
 			n.call("locks/release", object{"name": name, "token": hold["token"], "outcome": object{}}, "")
@@ -141,7 +141,7 @@ func TestOverviewShowsVerdicts(t *testing.T) {
 	}
 	n.reload()
 	p.waitForAll(heading, fmt.Sprintf("All %d expectations are met", 3+listed))
-	p.waitForAll(failureNames, "")
+	p.waitFor(fmt.Sprintf("!document.querySelector('.entry-line') && document.querySelectorAll(%q).length === %d", failureNames, 3+listed))
 }
 
 // fakeVerdicts opens the overview behind a proxy. respond sets the proxy's response to requests for the verdicts.
@@ -169,22 +169,19 @@ func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
 	const calm, unknown = "The one expectation is met", "Health is unknown"
 	const script = `Promise.all([import('./console/attention.js'), import('./console/api.js')]).then(([{attention}, {Failure}]) => {
 		const failure = status => new Failure({message: 'HTTP ' + status}, status);
-		const app = {live: {state: 'live'}, pulse: {status: {leader: 'n1'}}, may: () => true}, groups = {value: []};
+		const app = {pulse: {status: {leader: 'n1'}}, may: () => true};
 		const verdicts = {value: [{kind: 'lock', name: 'job', rules: '', met: true}], fetchedAt: Date.now()};
 		%s;
-		return [...attention(app, verdicts, groups)().querySelectorAll('h2, p, td.status')].map(e => e.textContent).join('|');
+		return [...attention(app, verdicts)().querySelectorAll('h2, p, td.status')].map(e => e.textContent).join('|');
 	})`
 	for change, want := range map[string]string{
-		"":                                                "^" + calm + `\|` + calmByDefault + `\.\|met$`,
-		"app.may = () => false":                           "^" + calm + ".*only the locks that you may read",
-		"verdicts.failure = failure(404)":                 "^" + unknown + ".*too old.*unknown$",
-		"verdicts.failure = failure(501)":                 "^" + unknown + ".*too old.*unknown$",
-		"verdicts.failure = failure(403)":                 "^" + unknown + ".*HTTP 403.*unknown$",
-		"groups.failure = failure(503)":                   "^" + unknown + ".*workers' items",
-		"app.pulse.status.leader = ''":                    "^" + unknown + ".*without a leader.*unknown$",
-		"verdicts.fetchedAt -= 60000":                     `^Checking\|unknown$`,
-		"groups.value = null":                             "^Checking",
-		"app.live = {state: 'lost', failure: failure(0)}": "^" + unknown,
+		"":                                "^" + calm + `\|` + calmByDefault + `\.\|met$`,
+		"app.may = () => false":           "^" + calm + ".*only the locks that you may read",
+		"verdicts.failure = failure(404)": "^" + unknown + ".*too old.*unknown$",
+		"verdicts.failure = failure(501)": "^" + unknown + ".*too old.*unknown$",
+		"verdicts.failure = failure(403)": "^" + unknown + ".*HTTP 403.*unknown$",
+		"app.pulse.status.leader = ''":    "^" + unknown + ".*without a leader.*unknown$",
+		"verdicts.fetchedAt -= 60000":     `^Checking\|unknown$`,
 		"verdicts.value[0].met = false; verdicts.failure = failure(503)": "^Needs attention.*may be out of date.*unmet$",
 	} {
 		if got := get(p, chromedp.Evaluate[string](fmt.Sprintf(script, change), chromedp.EvalAwaitPromise)); !regexp.MustCompile(want).MatchString(got) {
@@ -268,7 +265,6 @@ func TestOverviewListsNoUnrelatedLocks(t *testing.T) {
 	n.hold("outbox/workers/1/2-0000000a", "worker:1")
 	f := serveFakeHistory(t, n, nil)
 	p := openPage(t, f.node, "")
-	p.waitForText("2 items without an owner")
 	p.waitForText("No client is waiting")
 	p.goTo("#/workers")
 	p.waitForText("outbox: 1 worker")

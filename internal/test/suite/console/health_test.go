@@ -45,7 +45,7 @@ func TestHealthOnEveryPage(t *testing.T) {
 	p := openPage(t, nodes[leader], "#/")
 	p.pollFaster()
 	p.size(360, 800)
-	p.waitForHealth("healthy", "")
+	p.waitForHealth("cluster healthy", "")
 
 	nodes[first].kill()
 	for _, view := range views {
@@ -99,7 +99,7 @@ func TestHealthVerdicts(t *testing.T) {
 		third                object
 		label, banner, cards string
 	}{
-		{"a", object{"appliedIndex": 4990}, "healthy", "", "a leader,b voter,c voter"},
+		{"a", object{"appliedIndex": 4990}, "cluster healthy", "", "a leader,b voter,c voter"},
 		{"a", object{"healthy": false, "appliedIndex": 7}, "degraded", "Member c is behind. One more failure can stop the cluster.", "a leader,b voter,c behind"},
 		{"a", object{"healthy": false, "appliedIndex": 7, "role": "learner"}, "degraded", "Member c is behind.", "a leader,b voter,c behind"},
 		{"a", object{"policy": ""}, "degraded", "The members have different policies. Deploy the same policy file to all of them.", "a leader,b voter,c voter"},

@@ -335,6 +335,16 @@ class ExplainResponse(_message.Message):
     waiters: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., holders: _Optional[_Iterable[int]] = ..., waiters: _Optional[_Iterable[int]] = ..., parties: _Optional[_Iterable[_Union[Party, _Mapping]]] = ..., roots: _Optional[_Iterable[int]] = ..., cycle: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ...) -> None: ...
 
+class FailedReload(_message.Message):
+    __slots__ = ["error", "prevents_start", "what"]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    PREVENTS_START_FIELD_NUMBER: _ClassVar[int]
+    WHAT_FIELD_NUMBER: _ClassVar[int]
+    error: str
+    prevents_start: bool
+    what: str
+    def __init__(self, what: _Optional[str] = ..., error: _Optional[str] = ..., prevents_start: bool = ...) -> None: ...
+
 class ForceReleaseRequest(_message.Message):
     __slots__ = ["by", "name", "reason", "token"]
     BY_FIELD_NUMBER: _ClassVar[int]
@@ -415,7 +425,7 @@ class HealthRequest(_message.Message):
     def __init__(self, digest_index: _Optional[int] = ...) -> None: ...
 
 class HealthResponse(_message.Message):
-    __slots__ = ["caps", "certificates", "client_certificates", "consumers", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
+    __slots__ = ["caps", "certificates", "client_certificates", "consumers", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "failed_reloads", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
     CAPS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
@@ -425,6 +435,7 @@ class HealthResponse(_message.Message):
     DIGEST_INDEX_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     DISK_TROUBLE_FIELD_NUMBER: _ClassVar[int]
+    FAILED_RELOADS_FIELD_NUMBER: _ClassVar[int]
     ISSUERS_FIELD_NUMBER: _ClassVar[int]
     MISTAKES_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -442,6 +453,7 @@ class HealthResponse(_message.Message):
     digest_index: int
     disk: Disk
     disk_trouble: str
+    failed_reloads: _containers.RepeatedCompositeFieldContainer[FailedReload]
     issuers: _containers.RepeatedCompositeFieldContainer[Issuer]
     mistakes: _containers.RepeatedScalarFieldContainer[str]
     node_id: str
@@ -450,7 +462,7 @@ class HealthResponse(_message.Message):
     time: _timestamp_pb2.Timestamp
     tokens: _containers.RepeatedCompositeFieldContainer[TokenExpiry]
     usage: _containers.RepeatedCompositeFieldContainer[Usage]
-    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[CertificateExpiry, _Mapping]]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[CertificateExpiry, _Mapping]]] = ..., failed_reloads: _Optional[_Iterable[_Union[FailedReload, _Mapping]]] = ...) -> None: ...
 
 class HeldLock(_message.Message):
     __slots__ = ["floor", "name", "slots"]

@@ -1,0 +1,99 @@
+package expect
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock/internal/division"
+	"github.com/distlock/distlock/internal/duration"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+const tenants = division.Group("tenants")
+
+// startWorker joins the group with two listed items, and takes some of them. It returns a function that leaves.
+func (s *site) startWorker(id uint64, items ...string) (stop func()) {
+	holds := []*machine.Hold{s.hold(tenants.MemberLock(id, division.NewList([]string{"ada", "bob"})))}
+	for _, item := range items {
+		holds = append(holds, s.hold(tenants.ItemLock(item)))
+	}
+	return func() {
+		for _, h := range holds {
+			s.release(h, nil)
+		}
+	}
+}
+
+func TestGroupWithoutWorkers(t *testing.T) {
+	withSite(t, "- {group: tenants, vacant-at-most: 2m}\n- {prefix: tenants/workers/, waits-at-most: 1m}", func(s *site) {
+		for id := range uint64(3) { // a deploy
+			time.Sleep(119 * time.Second)
+			s.want("", "it has had no worker for 1m59s")
+			stop := s.startWorker(id, "ada", "bob")
+			time.Sleep(time.Hour)
+			s.want("", "it has 1 worker, and 2 of 2 items held")
+			stop()
+		}
+		time.Sleep(121 * time.Second)
+		s.want(CauseVacant, "no worker for 2m1s")
+	})
+}
+
+func TestItemsAreJudgedWithAndWithoutAnEntry(t *testing.T) {
+	for file, rowsWhenCalm := range map[string]int{"[]": 0, "- {group: tenants, vacant-at-most: 1h}": 1} {
+		withSite(t, file, func(s *site) {
+			wantCalm := func() {
+				t.Helper()
+				if all := s.verdicts(); len(all) != rowsWhenCalm || (len(all) > 0 && all[0].Cause != "") {
+					t.Errorf("%s: verdicts = %+v, want %d met ones", file, all, rowsWhenCalm)
+				}
+			}
+			s.startWorker(1, "ada")
+			time.Sleep(time.Minute)
+			wantCalm()
+			time.Sleep(time.Second)
+			s.want(CauseUnowned, "1 item without an owner for 1m1s")
+			reply, err := s.manager.Do(s.Context(), &lease.AcquireRequest{
+				Names: []string{tenants.ItemLock("bob")}, Mode: machine.Exclusive, TTL: duration.Day,
+				Metadata: []machine.Meta{{Key: division.FailingKey, Value: "OSError"}},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.want(CauseFailing, "1 item failing: OSError")
+			if all := s.verdicts(); len(all) != 1 || all[0].Kind != KindGroup || all[0].Name != "tenants" {
+				t.Errorf("%s: verdicts = %+v, want one for the group", file, all)
+			}
+			s.release(reply.Hold, nil)
+			wantCalm()
+		})
+	}
+}
+
+// BenchmarkJudge judges the largest file beside more and more locks.
+func BenchmarkJudge(b *testing.B) {
+	var list []Expectation
+	for i := range lease.MaxSubjects {
+		list = append(list, Expectation{Kind: KindPrefix, Name: fmt.Sprint("services/", i, "/"), WaitsAtMost: time.Minute})
+	}
+	for _, locks := range []int{1000, 1_000_000} {
+		store := lease.NewStore(0)
+		Install(list, store)
+		acquire := func(request int, name string) {
+			cmd := &machine.Acquire{Request: machine.RequestID(request), Names: []string{name}, Mode: machine.Exclusive, TTL: 1}
+			store.Apply(machine.Batch{Commands: []machine.Command{cmd}})
+		}
+		acquire(locks+1, tenants.MemberLock(1, division.List{Digest: "0000000a"}))
+		for i := range locks / 2 {
+			acquire(2*i+1, fmt.Sprint("services/", i%1000, "/", i))
+			acquire(2*i+2, tenants.ItemLock(fmt.Sprint(i)))
+		}
+		b.Run(fmt.Sprint(store.View().Counts().Holds, " locks"), func(b *testing.B) {
+			for b.Loop() {
+				Judge(list, Observe(store, time.Time{}))
+			}
+		})
+	}
+}
