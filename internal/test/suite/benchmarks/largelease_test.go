@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/process"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // BenchmarkEndLargeLease ends one lease with very many locks on three members, and reports how long that delays
@@ -27,7 +28,7 @@ func endLargeLease(b *testing.B, locks int, revokes bool) {
 	g := process.NewGroup(b, nil, "--election-timeout", "200ms").Start()
 	g.AwaitVoters(g.Members[0], 3)
 	ctx, c := b.Context(), process.UntimedClient(b, g.Endpoints()...)
-	id, stopRenewing := fillLease(b, process.UntimedClient(b, g.Endpoints()...), locks)
+	id, stopRenewing := fillLease(b, c, pb.NewLockServiceClient(g.Leader().Connection()), locks)
 	var holders []*client.Lock
 	for i := range 10 {
 		lock, err := process.UntimedClient(b, g.Endpoints()...).Acquire(ctx, fmt.Sprint("other/", i), client.TTL(5*time.Second))
@@ -63,7 +64,7 @@ func endLargeLease(b *testing.B, locks int, revokes bool) {
 }
 
 // fillLease creates a lease with the given number of locks, and renews it until stop is called.
-func fillLease(b *testing.B, c *client.Client, locks int) (id uint64, stop func()) {
+func fillLease(b *testing.B, c *client.Client, leader pb.LockServiceClient, locks int) (id uint64, stop func()) {
 	id, err := c.Admin().Grant(b.Context(), 10*time.Second)
 	if err != nil {
 		b.Fatal(err)
@@ -79,7 +80,8 @@ func fillLease(b *testing.B, c *client.Client, locks int) (id uint64, stop func(
 	for worker := range concurrency {
 		workers.Go(func() {
 			for i := worker; i < locks && !b.Failed(); i += concurrency {
-				if _, err := c.TryAcquire(ctx, fmt.Sprint("orders/", i), client.UnderLeaseID(id), client.NoRenew()); err != nil {
+				request := &pb.AcquireRequest{Names: []string{fmt.Sprint("orders/", i)}, LeaseId: id, RequestId: uint64(i + 1)}
+				if _, err := leader.Acquire(ctx, request); err != nil {
 					b.Error(err)
 				}
 			}
