@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ type WorkerGroup struct {
 	Listed, Held int            // the length of the longest list of items, and the items that have a holder
 	UnownedSince int64          // the stamp since which Held has been below Listed, or 0
 	Failing      map[string]int // the items whose function keeps failing, by the type of their error
+	FirstFailing string         // the first of them by name
 }
 
 // workerGroups follows the groups through their events, so that reading them costs nothing for each lock.
@@ -36,8 +38,10 @@ func (s *Store) WorkerGroups() (list []WorkerGroup) {
 	for name, g := range s.workers {
 		out := WorkerGroup{Name: string(name), Workers: len(g.members), Listed: g.listed, Held: g.held, UnownedSince: g.unownedSince}
 		out.Failing = make(map[string]int)
-		for _, errorType := range g.failing {
+		for lock, errorType := range g.failing {
 			out.Failing[errorType]++
+			item, _ := name.Item(lock)
+			out.FirstFailing = min(item, cmp.Or(out.FirstFailing, item))
 		}
 		list = append(list, out)
 	}

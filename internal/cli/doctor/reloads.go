@@ -10,10 +10,10 @@ const (
 // checkReloads reports the files that a member has rejected.
 func (r *Report) checkReloads(node string, h *client.Health) {
 	for _, f := range h.FailedReloads {
-		restart := "a restart would work, but check no expectations"
+		restart := "a restart would work, but leaves no expectations in force"
 		if f.PreventsStart {
 			restart = "a restart would fail"
 		}
-		r.add(Wrong, node, reloadCheck, reloadAdvice, "failed to reload its %s, and %s: %s", f.What, restart, f.Error)
+		r.add(Wrong, node, reloadCheck, reloadAdvice, "failed to load its %s (%s); %s", f.What, f.Error, restart)
 	}
 }

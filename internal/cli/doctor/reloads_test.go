@@ -12,7 +12,7 @@ func TestFailedReloadsAreProblems(t *testing.T) {
 	r.checkReloads("n2", &client.Health{})
 	r.checkReloads("n1", &client.Health{FailedReloads: []client.FailedReload{{What: "policy", PreventsStart: true}, {What: "expectations"}}})
 	r.reportVerdicts()
-	want := []string{"its policy, and a restart would fail", "its expectations, and a restart would work", `group "tenants"`}
+	want := []string{"its policy (); a restart would fail", "its expectations (); a restart would work", `group "tenants"`}
 	if len(r.Findings) != len(want) {
 		t.Fatalf("findings = %+v, want %q", r.Findings, want)
 	}

@@ -181,10 +181,9 @@ func (e *Expectation) parseRules(fields map[string]*yaml.Node) (err error) {
 		return yamlfile.Wrong(value, "%s must be true or false, got %s", keyNever, yamlfile.Shown(value))
 	}
 	if value := fields[keyDuring]; value != nil {
-		var isValid bool
-		if e.During, isValid = parseWindow(value.Value); !isValid {
-			return yamlfile.Wrong(value, "%s must be days or hours and then a time zone, such as Mon-Fri 08:00-18:00 Europe/Berlin, got %s",
-				keyDuring, yamlfile.Shown(value))
+		var mistake string
+		if e.During, mistake = parseWindow(value.Value); e.During == nil {
+			return yamlfile.Wrong(value, "%s must be a window such as Mon-Fri 08:00-18:00 Europe/Berlin, got %s: %s", keyDuring, yamlfile.Shown(value), mistake)
 		}
 		if e.SucceedsEvery == 0 && e.VacantAtMost == 0 {
 			return yamlfile.Wrong(value, "%s applies only to %s and %s: add one of them, or remove it", keyDuring, keySucceeds, keyVacant)

@@ -50,6 +50,7 @@ func TestMistakesAreExplained(t *testing.T) {
 		"- {lock: a, succeeds-every: 1h1w}":                              "must be a duration",
 		"- {lock: a, succeeds-every: 99999w}":                            "must be a duration",
 		"- {lock: a, succeeds-every: 1h, during: Mon-Fri Berlin}":        "such as Mon-Fri 08:00-18:00 Europe/Berlin",
+		"- {lock: a, succeeds-every: 1h, during: Mon Europe/Bonn}":       `"Europe/Bonn" is not a time zone`,
 		"- {lock: a, runs-at-most: 1h, during: Mon-Fri}":                 "applies only to succeeds-every",
 		"- {prefix: a/*, refused-at-most: 5%}":                           "takes no pattern",
 		"- {prefix: a/*/b, refused-at-most: 5%}":                         "takes no pattern",

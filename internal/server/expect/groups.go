@@ -45,7 +45,7 @@ func (q inquiry) checkGroup() (cause, reason string) {
 func checkItems(g lease.WorkerGroup, now time.Time) (cause, reason string) {
 	var problems []string
 	if len(g.Failing) > 0 {
-		cause, problems = CauseFailing, []string{describeFailing(g.Failing)}
+		cause, problems = CauseFailing, []string{describeFailing(g.Failing) + fmt.Sprintf(" (the first is %.100q)", g.FirstFailing)}
 	}
 	if unownedFor := age(g.UnownedSince, now); g.UnownedSince != 0 && unownedFor > moveTime {
 		cause = cmp.Or(cause, CauseUnowned)

@@ -62,7 +62,7 @@ func TestItemsAreJudgedWithAndWithoutAnEntry(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.want(CauseFailing, "1 item failing: OSError")
+			s.want(CauseFailing, `1 item failing: OSError (the first is "bob")`)
 			if all := s.verdicts(); len(all) != 1 || all[0].Kind != KindGroup || all[0].Name != "tenants" {
 				t.Errorf("%s: verdicts = %+v, want one for the group", file, all)
 			}

@@ -129,7 +129,7 @@ func judgeFile(f Facts) []Verdict {
 		effect = "the previous entries still apply"
 	}
 	reason := fmt.Sprintf("the leader has rejected it, so %s: %v", effect, f.FileErr)
-	return []Verdict{{Kind: KindFile, Name: "expectations", Rules: "is valid", Cause: CauseInvalid, Reason: strings.ToValidUTF8(reason, "?")}}
+	return []Verdict{{Kind: KindFile, Name: "expectations", Rules: "loads without errors", Cause: CauseInvalid, Reason: strings.ToValidUTF8(reason, "?")}}
 }
 
 func judgeMembers(unreachable map[string]time.Duration) (list []Verdict) {
@@ -177,6 +177,7 @@ func (q inquiry) verdict(isRecording bool) Verdict {
 		return v
 	}
 	if q.Kind == KindGroup {
+		v.Rules += ", " + itemRules
 		v.Cause, v.Reason = q.checkGroup()
 		return v
 	}

@@ -30,31 +30,47 @@ var (
 )
 
 // parseWindow reads days, hours and a zone, as in "Mon-Fri 08:00-18:00 Europe/Berlin". It needs days or hours, and the default zone is UTC.
-func parseWindow(text string) (w *Window, ok bool) {
+// Otherwise it returns nil, and what is wrong.
+func parseWindow(text string) (w *Window, mistake string) {
 	w = &Window{to: minutesPerDay, zone: time.UTC}
 	words := strings.Fields(text)
-	if len(words) == 0 {
-		return nil, false
-	}
-	if zone := loadZone(words[len(words)-1]); zone != nil {
-		w.zone, words = zone, words[:len(words)-1]
+	if len(words) > 0 {
+		last := words[len(words)-1]
+		if zone := loadZone(last); zone != nil {
+			w.zone, words = zone, words[:len(words)-1]
+		} else if strings.Contains(last, "/") {
+			return nil, fmt.Sprintf("%.50q is not a time zone, whose spelling and case must be exact", last)
+		}
 	}
 	text = rangeSign.ReplaceAllString(strings.ToLower(strings.Join(words, " ")), "-")
 	text = strings.TrimSuffix(text, ",")
 	if hours := hoursRange.FindStringSubmatch(text); hours != nil {
-		w.from, w.to = parseClock(hours[1:4]), parseClock(hours[4:7])
-		isAmbiguous := hours[3] == "" && (hours[6] != "" || hours[2] == "" && w.from > w.to && w.from <= 12*60) // "1-5pm" and "9-5"
-		if w.from < 0 || w.from == minutesPerDay || w.to < 0 || w.from == w.to || isAmbiguous {
-			return nil, false
+		days := strings.TrimRight(strings.TrimSuffix(text, hours[0]), ", ")
+		isLikeCron := days == "" && !strings.ContainsAny(hours[0], ":.m") // "1-5"
+		if isLikeCron || !w.setHours(hours[1:4], hours[4:7]) {
+			return nil, "write the hours as HH:MM-HH:MM on a 24-hour clock"
 		}
-		text = cmp.Or(strings.TrimRight(strings.TrimSuffix(text, hours[0]), ", "), "daily")
+		text = cmp.Or(days, "daily")
 	}
 	for _, days := range listSign.Split(text, -1) {
 		if !w.addDays(cmp.Or(dayAliases[days], days)) {
-			return nil, false
+			return nil, "it must have days or one range of hours, and may end with a time zone"
 		}
 	}
-	return w, true
+	return w, ""
+}
+
+// setHours takes the groups of clockSyntax for both ends. It rejects hours that may mean the afternoon, as in "1-5pm" and "9:00-5:00".
+func (w *Window) setHours(from, to []string) bool {
+	w.from, w.to = parseClock(from), parseClock(to)
+	if w.from < 0 || w.from == minutesPerDay || w.to < 0 || w.from == w.to {
+		return false
+	}
+	if hasHalf := from[2] != ""; hasHalf || to[2] != "" {
+		return hasHalf && to[2] != ""
+	}
+	endsInAfternoon := w.to < w.from && w.from < 13*60 && len(to[0]) == 1
+	return !endsInAfternoon
 }
 
 // loadZone returns nil for an unknown name, and for the local zone, which may differ between the members.

@@ -18,16 +18,17 @@ func TestSpellingsOfAWindow(t *testing.T) {
 		"Sat 18:00-24:00 UTC":               {"Sat 18:00-24:00"},
 	} {
 		for _, text := range append(spellings, want) {
-			if w, ok := parseWindow(text); !ok || w.String() != want {
-				t.Errorf("%q = %v, want %q", text, w, want)
+			if w, mistake := parseWindow(text); w == nil || w.String() != want {
+				t.Errorf("%q = %v, %q; want %q", text, w, mistake, want)
 			}
 		}
 	}
 	for _, text := range []string{
 		"", "UTC", "Europe/Berlin", "Mon-Fri Berlin", "Mon-Fri Local", "Mon-", "S", "Mon-Tue-Wed", "1-5 * * *", "Mon 9-5", "Mon 1-5pm", "Mon 08:00",
 		"Mon 08:00-08:00", "Mon 08:60-10:00", "Mon 08:00-24:01", "Mon 13pm-2pm", "Mon 08:00-12:00,13:00-17:00",
+		"1-5", "Mon 9:00-5:00", "Mon 9am-5", "Mon europe/berlin",
 	} {
-		if w, ok := parseWindow(text); ok {
+		if w, mistake := parseWindow(text); w != nil || mistake == "" {
 			t.Errorf("%q = %v, want it rejected", text, w)
 		}
 	}
