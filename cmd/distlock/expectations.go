@@ -78,7 +78,7 @@ func showVerdicts(w io.Writer, verdicts []client.Verdict) {
 		rows = append(rows, []string{status, verdictName(v), v.Rules, v.Reason})
 	}
 	if len(rows) == 0 {
-		fmt.Fprintln(w, "No member is down, no lock keeps expiring, and no divided item is failing or unowned.\nNothing else was checked.")
+		fmt.Fprintln(w, "No member is down, and no lock keeps expiring.\nNo divided item is failing or unowned. Nothing else was checked.")
 	} else {
 		output.WriteTable(w, verdictColumns, rows)
 	}

@@ -328,7 +328,7 @@ func TestEveryAlertFires(t *testing.T) {
 			r := startLeader(t, withGroups("outbox/"))
 			r.Acquire("outbox/workers/1/5-0000000a", 24*time.Hour)
 			r.Clock.Advance(3 * time.Hour) // a worker is not a job that runs long
-			f.after = scrapeNow(r)
+			f.after, f.alerts = scrapeNow(r), append(f.alerts, "DistlockExpectationUnmet")
 		})
 		inject("ItemsFailing", func(t *testing.T, f *fault) {
 			r := startLeader(t, withGroups("outbox/"))
@@ -336,7 +336,7 @@ func TestEveryAlertFires(t *testing.T) {
 			if _, err := r.Locks().Acquire(rig.Soon(t), &pb.AcquireRequest{Names: names, Ttl: rig.Span(time.Hour), Metadata: failing}); err != nil {
 				t.Fatal(err)
 			}
-			f.after = scrapeNow(r)
+			f.after, f.alerts = scrapeNow(r), append(f.alerts, "DistlockExpectationUnmet")
 		})
 		inject("CapReached", func(t *testing.T, f *fault) {
 			g := rig.StartWithPolicy(t, `caps: [{principals: ["token:ann"], max-leases: 1}]
