@@ -285,12 +285,12 @@ func TestEntryThatIgnoresLossesDoesNotHideExpiries(t *testing.T) {
 // TestWindowAppliesToSuccessAndVacancy begins at midnight on a Saturday.
 func TestWindowAppliesToSuccessAndVacancy(t *testing.T) {
 	for _, entry := range []string{"lock: a, succeeds-every: 20m", "lock: a, vacant-at-most: 20m", "group: a, vacant-at-most: 20m"} {
-		withSite(t, "- {"+entry+", during: Mon-Fri 08:00-18:00}", func(s *site) {
-			time.Sleep(2*duration.Day + 8*time.Hour + 19*time.Minute)
-			s.want("", "2d8h")
+		withSite(t, "- {"+entry+", during: Sat 01:00-18:00}", func(s *site) {
+			time.Sleep(time.Hour + 19*time.Minute)
+			s.want("", "1h19m")
 			time.Sleep(2 * time.Minute)
 			if v := s.verdicts()[0]; v.Cause == "" {
-				t.Errorf("on Monday at 08:21, the verdict = %+v, want it unmet", v)
+				t.Errorf("at 01:21, the verdict = %+v, want it unmet", v)
 			}
 		})
 	}

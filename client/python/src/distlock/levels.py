@@ -50,6 +50,7 @@ NEWER: Dict[str, Need] = {
     "KeepAliveRequest.request_ids": Need(),  # the wait lasts as long as its call
     "RevokeRequest.own": Need(),  # the server may audit the revocation as forced
     "RevokeRequest.reason": Need(),  # the revocation takes effect without it
+    "RevokeRequest.postpone": Need(),  # never sent
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "ExpectationsRequest": Need(),  # UNIMPLEMENTED
