@@ -8,7 +8,7 @@ import (
 )
 
 func TestFailedReloadsAreProblems(t *testing.T) {
-	r := &Report{Leader: "n1", Verdicts: []client.Verdict{{Kind: "file", Name: "expectations", Cause: "invalid"}, {Kind: "group", Name: "tenants", Cause: "failing"}}}
+	r := &Report{Leader: "n1", Verdicts: []client.Verdict{{Kind: "file", Cause: "invalid"}, {Kind: "group", Name: "tenants", Cause: "failing"}}}
 	r.checkReloads("n2", &client.Health{})
 	r.checkReloads("n1", &client.Health{FailedReloads: []client.FailedReload{{What: "policy", PreventsStart: true}, {What: "expectations"}}})
 	r.reportVerdicts()

@@ -23,7 +23,8 @@ var mutants = []mutant{
 		"if a == nil || i > 0 && !m.grantable(a) {", "simulation"},
 	{"a release ignores the token",
 		"\ta := m.hold(c.Lease, c.Name, c.Token)\n\tif a == nil || m.isEnding(a.lease)",
-		"\ta := m.hold(c.Lease, c.Name, c.Token)\n\tif list := m.holdersOf(c.Name); a == nil && len(list) > 0 {\n\t\ta = list[0]\n\t}\n\tif a == nil || m.isEnding(a.lease)", "simulation"},
+		"\ta := m.hold(c.Lease, c.Name, c.Token)\n\tif list := m.holdersOf(c.Name); a == nil && len(list) > 0 {\n\t\ta = list[0]\n\t}\n" +
+			"\tif a == nil || m.isEnding(a.lease)", "simulation"},
 	{"the floor is not lowered for shared holders",
 		"m.eachHolder(name, k, func(other *acquisition) bool {\n\t\t\ta.setFloor(i, other.token)",
 		"m.eachHolder(name, nil, func(other *acquisition) bool {\n\t\t\ta.setFloor(i, other.token)", "simulation"},
