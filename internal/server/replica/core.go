@@ -34,12 +34,9 @@ type core struct {
 	canvass   canvass
 	stalled   atomic.Bool               // its disk alone hangs, so this node does not act as leader
 	retired   atomic.Bool               // its server is shutting down
-	inService atomic.Bool               // it has seen its cluster serve, and has not lacked a majority since
 	hungAt    atomic.Pointer[time.Time] // when its disk was last found to hang, or nil
 	note      atomic.Pointer[note]      // the last one applied; never nil
 	successor atomic.Pointer[string]    // the member that it is sending TimeoutNow to, or nil
-
-	barrierTerm atomic.Uint64 // the last term in which it has led, and applied all earlier entries
 
 	reloading sync.Mutex // held to change raft's reloadable configuration
 
