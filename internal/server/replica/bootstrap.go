@@ -139,8 +139,8 @@ func (b *bootstrap) run() {
 			return
 		}
 		if len(b.list) == 0 {
-			b.logger.Info("starting a new single-member cluster; to join an existing cluster instead, stop this server, remove its data directory, " +
-				"and start it with --join")
+			b.logger.Info("starting a new single-member cluster; to join an existing cluster instead, stop this server, " +
+				"and start it with a new data directory and --join")
 		}
 	}
 	began, logged := time.Now(), false
@@ -229,7 +229,7 @@ func (b *bootstrap) replyToIntroduction(h peer.Hello) *peer.Reply {
 // Unreachable members are assumed to be in this node's cluster, unless this node could grant
 // locks alone.
 func (r *Replica) ForeignPeers() error {
-	if err := r.supersession.check(); err != nil || !r.hasPort() || r.ClusterID() == "" {
+	if err := r.supersession.checkAtStart(); err != nil || !r.hasPort() || r.ClusterID() == "" {
 		return err
 	}
 	var probes sync.WaitGroup
@@ -247,7 +247,8 @@ func (r *Replica) ForeignPeers() error {
 		case !answered && r.voterCount() > 1, reply.History && reply.ClusterID == r.ClusterID():
 			return nil
 		case !reply.History || reply.ClusterID == "":
-		case slices.Contains(origins, reply.ClusterID) && (!reply.Leads || r.voterCount() > 1): // a remnant of the old cluster
+		case slices.Contains(origins, reply.ClusterID): // checkAtStart has decided
+		case r.supersession.isRelated(reply) && !reply.Leads: // it may be the leftover of an abandoned recovery
 		default:
 			other := r.supersession.successorAt(list[name], reply)
 			foreign = permanentErrorf("data directory %s belongs to cluster %s, but %w: start this member with its own cluster's addresses, or %s",

@@ -53,6 +53,8 @@ type cluster struct {
 	net   *network
 	nodes map[string]*node
 	alter func(*Config)
+	// checksPeers makes nodes start as in a server: they serve only after ForeignPeers, and are closed when they stop.
+	checksPeers bool
 }
 
 // newCluster starts a new cluster with members n1, n2, … and waits until each has the first log
@@ -103,8 +105,15 @@ func (c *cluster) tryStart(cfg Config) (*node, error) {
 		return nil, err
 	}
 	n := &node{Replica: r, cfg: cfg, store: cfg.Store, done: make(chan struct{})}
+	checksPeers := c.checksPeers
 	go func() {
 		defer close(n.done)
+		if checksPeers {
+			defer r.Close()
+			if err := r.ForeignPeers(); err != nil {
+				r.life.fail(err)
+			}
+		}
 		for l := range r.Leadership() {
 			n.mu.Lock()
 			n.state = l

@@ -38,6 +38,10 @@ type core struct {
 	note      atomic.Pointer[note]      // the last one applied; never nil
 	successor atomic.Pointer[string]    // the member that it is sending TimeoutNow to, or nil
 
+	// downSince is when this node began to lack a majority, or the zero time after a start. It is nil once the node has seen its cluster serve.
+	downSince   atomic.Pointer[time.Time]
+	barrierTerm atomic.Uint64 // the last term in which it has led, and applied all earlier entries
+
 	reloading sync.Mutex // held to change raft's reloadable configuration
 
 	mu        sync.Mutex

@@ -180,6 +180,9 @@ func (e *elector) campaign(term uint64, waited time.Duration) {
 		answers = e.queryOthers(without(all, e.lost), e.cfg.ElectionTimeout/4)
 		ready, rank = e.readyVoters(all, answers)
 	}
+	if e.lacksMajority(answers) {
+		e.downSince.CompareAndSwap(nil, new(time.Now()))
+	}
 	exitIsOld := time.Since(e.exitedAt) > e.cfg.ElectionTimeout/4 // until then, the others may not have missed a heartbeat
 	if known, tenure, _ := e.leader.watch(); known.id == "" {
 		e.leader.setCutOff(tenure, e.lacksMajority(answers) || (exitIsOld && anyHearsLeader(answers)))

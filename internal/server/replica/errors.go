@@ -54,7 +54,7 @@ type CopyError struct {
 
 func (e *CopyError) Error() string {
 	return fmt.Sprintf("the data directory of %s is stale: this is its start %d, but the cluster has seen a start %d that it does not record, so it is a copy or an old backup; "+
-		"if %s is running elsewhere, just delete this directory; if not, start %s with its own directory; if that is lost: %s",
+		"if %s is running elsewhere, leave this directory unused; if not, start %s with its own directory; if that is lost: %s",
 		e.NodeID, e.This, e.Last, e.NodeID, e.NodeID, datadir.StartAnew(e.NodeID))
 }
 

@@ -10,9 +10,11 @@ import (
 	"io"
 	"runtime"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease"
 	"github.com/distlock/distlock/lease/machine"
 )
@@ -32,6 +34,7 @@ type fsm struct {
 	sums            *sums                            // the chain's recent values; may be nil
 	restoreErr      error                            // why a snapshot could not be restored
 	stopped         bool                             // an entry could not be applied, so all later ones are skipped
+	lastGrant       atomic.Pointer[time.Time]        // see lastGrantTime
 }
 
 // note is state that the members share outside the state machine. It is stored as JSON, in the
@@ -99,9 +102,27 @@ func (f *fsm) Apply(l *raft.Log) any {
 		return f.stop(l, err)
 	}
 	batch.Term = l.Term
+	before := f.lastToken()
 	out := f.store.Apply(batch)
+	if f.lastToken() != before {
+		f.lastGrant.Store(new(l.AppendedAt))
+	}
 	f.digest(l, &out)
 	return out
+}
+
+func (f *fsm) lastToken() (last fence.Token) {
+	f.store.Read(func(m *machine.Machine) { last = m.LastToken() })
+	return last
+}
+
+// lastGrantTime returns when a leader appended the last entry that granted a lock. It is zero if no such entry
+// has been applied since the last snapshot was loaded.
+func (f *fsm) lastGrantTime() time.Time {
+	if at := f.lastGrant.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // digest adds an entry and its effects to the digest, which costs 1 to 2 % of
@@ -166,6 +187,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM.
 func (f *fsm) Restore(from io.ReadCloser) error {
 	defer from.Close()
+	f.lastGrant.Store(nil)
 	n, m, err := readSnapshot(from)
 	if err == nil && m.Level() > f.maxLevel {
 		err = &LevelError{Level: m.Level(), Newest: f.maxLevel}

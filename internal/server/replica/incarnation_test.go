@@ -166,7 +166,7 @@ func TestCopyErrorAdviceKeepsMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := (&CopyError{NodeID: "n2", This: 2, Last: 2}).Error()
 		before, _, found := strings.Cut(text, "distlock cluster remove n2")
-		if !found || !strings.Contains(before, "if n2 is running elsewhere, just delete this directory; if not, ") {
+		if !found || !strings.Contains(before, "if n2 is running elsewhere, leave this directory unused; if not, ") {
 			t.Error(text)
 		}
 	})

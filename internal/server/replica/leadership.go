@@ -18,11 +18,12 @@ func (r *Replica) Leadership() <-chan lease.Leadership { return r.leadership.cha
 // all entries of earlier terms are applied, and not while its disk stalls.
 type leadership struct {
 	*core
-	levels     *levelRaiser
-	proposer   *proposer
-	relocation *relocation
-	changes    chan lease.Leadership
-	hasLed     atomic.Bool // since the node started
+	levels       *levelRaiser
+	proposer     *proposer
+	relocation   *relocation
+	supersession *supersession
+	changes      chan lease.Leadership
+	hasLed       atomic.Bool // since the node started
 
 	mu      sync.Mutex
 	leaving chan<- struct{} // the manager signals here when it is ready for a handover
@@ -46,7 +47,7 @@ func (l *leadership) watch() {
 				l.mu.Lock()
 				state.Leaving = l.leaving
 				l.mu.Unlock()
-			} else if err := l.establish(); err == nil && l.leadsIn(term) && !l.stalled.Load() {
+			} else if err := l.establish(term); err == nil && l.leadsIn(term) && !l.stalled.Load() {
 				state = lease.Leadership{Leader: true, Term: term}
 				if c := l.configuration(); c.Index <= l.raft.CommitIndex() { // everything before the barrier is committed
 					l.setCommitted(c)
@@ -105,11 +106,15 @@ func (l *leadership) report(before, now lease.Leadership) bool {
 	return true
 }
 
-// establish returns once all entries from earlier terms are applied and the cluster has an ID. A
-// new cluster gets its ID before it serves any request, so that a holder can always distinguish
-// it from another cluster. A single-node cluster starts at the highest level.
-func (l *leadership) establish() error {
-	if err := l.wait(func() raft.Future { return l.raft.Barrier(0) }); err != nil || l.clusterID() != "" {
+// establish returns once all entries from earlier terms are applied, no related cluster keeps this one
+// from serving, and the cluster has an ID. A new cluster gets its ID before it serves any request, so that
+// a holder can always distinguish it from another cluster. A single-node cluster starts at the highest level.
+func (l *leadership) establish(term uint64) error {
+	if err := l.wait(func() raft.Future { return l.raft.Barrier(0) }); err != nil {
+		return err
+	}
+	l.barrierTerm.Store(term)
+	if err := l.supersession.resume(); err != nil || l.clusterID() != "" {
 		return err
 	}
 	first := note{ClusterID: peer.RandomID()}
@@ -163,15 +168,7 @@ func (l *leadership) followLeader() {
 		if seen := l.leader.withHeartbeats(leader{id: id, term: term, address: string(address)}, l.cfg.ElectionTimeout); seen.id != l.self {
 			l.leader.observe(seen)
 		}
-		if known := l.leader.get(); known.id != "" && known.id != l.self && known.client == "" {
-			if about, err := l.peers.About(known.endpoint(), time.Second); err == nil {
-				l.leader.update(func(now *leader) {
-					if now.id == known.id {
-						now.client = about.GetClientAddress()
-					}
-				})
-			}
-		}
+		l.queryLeader()
 		select {
 		case <-observations:
 		case <-poll:
@@ -179,4 +176,25 @@ func (l *leadership) followLeader() {
 			return
 		}
 	}
+}
+
+// queryLeader asks another leader for its client address and whether it serves, unless this node knows both.
+func (l *leadership) queryLeader() {
+	known := l.leader.get()
+	knowsBoth := known.client != "" && l.downSince.Load() == nil
+	if known.id == "" || known.id == l.self || knowsBoth {
+		return
+	}
+	about, err := l.peers.About(known.endpoint(), time.Second)
+	if err != nil {
+		return
+	}
+	if about.GetLeader() {
+		l.downSince.Store(nil)
+	}
+	l.leader.update(func(now *leader) {
+		if now.id == known.id {
+			now.client = about.GetClientAddress()
+		}
+	})
 }

@@ -160,7 +160,8 @@ func (m *membership) add(node peer.Endpoint, cluster string) error {
 	}
 	return m.change(func() error {
 		if ours := m.clusterID(); cluster != "" && cluster != ours {
-			return memberError(name, fmt.Sprintf("its data directory belongs to cluster %s, but this is cluster %s; start it with an empty directory", cluster, ours))
+			return memberError(name, fmt.Sprintf("its data directory belongs to cluster %s, but this is cluster %s; "+
+				"keep that directory, and start it with a new one", cluster, ours))
 		}
 		return m.addOrMove(node)
 	})

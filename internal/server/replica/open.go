@@ -80,16 +80,22 @@ func newReplica(cfg Config) *Replica {
 	r.confirmer = confirmer{core: c}
 	r.digests = digestChecker{core: c}
 	c.diskProbe.core = c
+	c.downSince.Store(new(time.Time))
 	r.diskWatch = diskWatch{core: c, membership: &r.membership, stall: stallWatch{core: c}}
 	r.elector = elector{core: c, closed: make(chan raft.ServerID, 1)}
-	r.leadership = leadership{core: c, levels: &r.levels, proposer: &r.proposer, relocation: &r.relocation, changes: make(chan lease.Leadership)}
+	r.leadership = leadership{
+		core: c, levels: &r.levels, proposer: &r.proposer, relocation: &r.relocation, supersession: &r.supersession, changes: make(chan lease.Leadership),
+	}
 	r.membership = membership{core: c, leadership: &r.leadership, confirmer: &r.confirmer, changing: make(changeLock, 1)}
 	r.levels = levelRaiser{core: c, membershipLock: r.membership.changing}
 	r.proposer = proposer{
 		core: c, unsubmitted: make(chan *proposal, maxProposals), unreported: make(chan *proposal, maxProposals), abandoned: make(chan struct{}),
 	}
 	r.relocation = relocation{core: c, membership: &r.membership, watchdog: &r.watchdog}
-	r.supersession = supersession{core: c, reported: make(map[peer.Endpoint]bool)}
+	r.supersession = supersession{
+		core: c, confirmer: &r.confirmer, fsm: r.fsm, reach: &r.reach,
+		opened: time.Now(), resuming: make(chan struct{}, 1), reported: make(map[peer.Endpoint]bool),
+	}
 	r.reach.core = c
 	r.watchdog = watchdog{core: c, suspicion: make(chan struct{}, 1)}
 	return r

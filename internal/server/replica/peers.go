@@ -72,12 +72,9 @@ func (p peerHandler) OnOtherIncarnation(h peer.Hello) {
 	case servers == 1 && time.Since(p.dir.identity().Alone) < youngHistory:
 		p.dir.exclude(err, func(id *identity) { id.Replaced = err })
 	default:
-		p.supersession.setCaller(h.Address)
+		p.supersession.setCaller(peer.Endpoint{ID: h.NodeID, Address: h.Address})
 	}
 }
-
-// introductionProbeTimeout leaves time to answer an introduction within its deadline.
-const introductionProbeTimeout = 500 * time.Millisecond
 
 // AnswerIntroduction describes this node to a node that is not a member, or is unsure whether it
 // still is. Unknown nodes get no reply.
@@ -95,17 +92,17 @@ func (p peerHandler) AnswerIntroduction(h peer.Hello) *peer.Reply {
 	_, yieldsTo := p.supersession.origins()
 	reply := &peer.Reply{
 		ClusterID: p.ClusterID(), NodeID: p.self, History: true, Known: known.ID, At: string(known.Address),
-		Descent: p.Descent(), GivesWay: len(yieldsTo) > 0, Members: peer.Addresses(c),
+		Descent: p.Descent(), GivesWay: len(yieldsTo) > 0, Members: peer.Addresses(c), Quorum: p.quorum(),
 	}
 	if sameCluster {
 		reply.Index, _ = p.IsMember(h.NodeID)
-	}
-	if h.Address != "" && p.leader.get().serving {
-		if found && known.ID != h.NodeID && string(known.Address) == h.Address {
-			// A recovered member does not start beside this leader. If this node must stop for it, both would be down.
-			_ = p.peers.Probe(peer.EndpointOf(known), introductionProbeTimeout)
+		reply.Callers = p.supersession.callers()
+		if h.Incumbent.Address != "" {
+			p.supersession.setCaller(h.Incumbent)
 		}
-		reply.Leads = p.confirmer.confirmNow() == nil && p.dir.identity().OutlivedBy == nil
+	}
+	if h.Address != "" && p.supersession.isElected() {
+		reply.Elected, reply.Leads, reply.LastGrant = true, p.leader.get().isSelf, p.fsm.lastGrantTime()
 	}
 	return reply
 }

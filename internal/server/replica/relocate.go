@@ -86,7 +86,7 @@ func (r *relocation) isSelf(reply peer.Reply) bool {
 }
 
 func (r *relocation) stillRunningError(recorded raft.Server) error {
-	return fmt.Errorf("member %s is already running at %s: if this data directory is a copy, just delete it; to move %s, stop it there before starting it at %s",
+	return fmt.Errorf("member %s is already running at %s: if this data directory is a copy, leave it unused; to move %s, stop it there before starting it at %s",
 		r.nodeID, recorded.Address, r.nodeID, r.cfg.PeerAddress)
 }
 

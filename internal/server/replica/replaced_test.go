@@ -82,7 +82,8 @@ func TestOldMembersDoNotStart(t *testing.T) {
 		"recovered, and alone for a day": func(c *cluster, cfg Config) *node {
 			c.stop(recoverAt(c, cfg))
 			time.Sleep(youngHistory)
-			return c.start(cfg)
+			c.start(cfg)
+			return c.leader()
 		},
 		"recovered again today": func(c *cluster, cfg Config) *node {
 			c.stop(recoverAt(c, cfg))
@@ -141,36 +142,6 @@ func TestOldMembersStopWhenTheNetworkHeals(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestRecoveredMemberRestartsBesideOldCluster lets the old members elect a leader while the recovered one is down.
-func TestRecoveredMemberRestartsBesideOldCluster(t *testing.T) {
-	for name, isAlone := range map[string]bool{"alone for a day": true, "with a second member": false} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c, _, configs := recoveredMembers(t, "n1")
-				n1 := c.start(configs["n1"])
-				acquire(t, c.leader().Replica, 1)
-				if !isAlone {
-					c.addVoter("n4")
-				}
-				c.stop(n1)
-				if isAlone {
-					time.Sleep(youngHistory)
-				}
-				n2, n3 := c.start(configs["n2"]), c.start(configs["n3"])
-				c.waitUnreachable(c.leader("n4"), "n1")
-				time.Sleep(time.Minute)
-				n1 = c.start(configs["n1"])
-				if err := n1.ForeignPeers(); err != nil {
-					t.Errorf("the recovered member may not serve: %v", err)
-				}
-				c.wantReplaced(n2, n1)
-				c.wantReplaced(n3, n1)
-				acquire(t, c.leader().Replica, 2)
-			})
-		})
-	}
 }
 
 // TestEarlierRestoreIsReplaced restores one backup twice. The members of the first cluster stop for the second, and not the reverse.

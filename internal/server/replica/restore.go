@@ -205,7 +205,7 @@ func startHistory(cfg RestoreConfig, info BackupInfo, old note, m *machine.Machi
 	}
 	n := note{
 		ClusterID: id, Restored: restored,
-		Origins: append([]origin{{info.ClusterID, at}}, old.Origins[:min(len(old.Origins), originsKept-1)]...), Members: old.Members,
+		Origins: append([]origin{{info.ClusterID, cfg.Now.UTC()}}, old.Origins[:min(len(old.Origins), originsKept-1)]...), Members: old.Members,
 	}
 	node := cmp.Or(cfg.NodeID, defaultNodeID)
 	moved, err := datadir.Replace(cfg.Dir, cfg.Now, func(dir string) error {

@@ -18,20 +18,28 @@ import (
 
 // supersession stops one of two clusters that share a history, once they meet. The node records that in its data
 // directory, and stays down until an operator intervenes, because the other cluster may be offline at the next start.
+// A node stops only for a cluster whose leader a majority has just confirmed. DESIGN.md lists the meetings.
 //
-// While a recovered or restored node is alone and its history is younger than youngHistory, it may be a mistake. It then
-// checks at startup and once a second whether a known member leads the old cluster, and stops if so. A cluster
+// While a recovered or restored node is alone and its history is unused or younger than youngHistory, it may be a mistake.
+// It then checks at startup and once a second whether a known member leads the old cluster, and stops if so. A cluster
 // recovered from the old one counts as the old one. If the rule would stop both, only the one with
 // the lower tokens stops, because resources that have seen the higher tokens reject the lower.
 //
-// After that, the new cluster has replaced the old one. It says so in the handshake when an old member dials it, and
-// that member stops. The new cluster never calls the old one for this, because it may be a copy that was restored for a test.
+// After that, the new cluster replaces the old one while it serves. It says so in the handshake when an old member dials
+// it, and that member stops. The new cluster never tells the old one unasked, because it may be a copy that was restored
+// for a test. See resume.go for a new cluster that does not serve yet.
 type supersession struct {
 	*core
+	confirmer *confirmer
+	fsm       *fsm
+	reach     *reachWatch
+
+	opened   time.Time
+	resuming chan struct{} // capacity 1: full while resume decides
 
 	mu       sync.Mutex
 	reported map[peer.Endpoint]bool // names and addresses that known members have reported
-	caller   string                 // the address of the last member of another cluster that dialed this node
+	caller   peer.Endpoint          // the last member of another cluster that dialed this node, or that its own leader stopped for
 }
 
 // youngHistory is the age up to which a history may have begun by mistake, while the other
@@ -50,10 +58,11 @@ const originsKept = 16
 // origins returns the clusters that this history descends from, and those that it yields to.
 func (s *supersession) origins() (all, yieldsTo []string) {
 	alone := len(s.servers()) == 1
-	stoppedRecently := time.Since(s.dir.identity().OutlivedAt) < youngHistory
+	id := s.dir.identity()
+	stoppedRecently := time.Since(id.OutlivedAt) < youngHistory
 	for _, o := range s.note.Load().Origins {
 		all = append(all, o.ClusterID)
-		if alone && (stoppedRecently || time.Since(o.Until) < youngHistory) {
+		if alone && (id.Unserved || stoppedRecently || time.Since(o.Until) < youngHistory) {
 			yieldsTo = append(yieldsTo, o.ClusterID)
 		}
 	}
@@ -78,16 +87,45 @@ func descendsFromAny(cluster string, descent peer.Descent, list []string) bool {
 	return slices.ContainsFunc(list, func(id string) bool { return id == cluster || slices.Contains(descent.Origins, id) })
 }
 
+// replaces reports whether another cluster shares this one's history, and must stop if this one serves.
+func (s *supersession) replaces(cluster string, descent peer.Descent) bool {
+	origins, yieldsTo := s.origins()
+	related := cluster != s.clusterID() && descendsFromAny(cluster, descent, origins)
+	return related && s.tokensAbove() > descent.TokensAbove && !descendsFromAny(cluster, descent, yieldsTo)
+}
+
+// isRelated reports whether a reply comes from a cluster that shares this one's history.
+func (s *supersession) isRelated(reply peer.Reply) bool {
+	origins, _ := s.origins()
+	return descendsFromAny(reply.ClusterID, reply.Descent, append(origins, s.clusterID()))
+}
+
+// isElected reports whether this node has applied the entries of all earlier terms, and a majority confirms it as the leader now.
+func (s *supersession) isElected() bool {
+	return s.barrierTerm.Load() == s.raft.CurrentTerm() && s.confirmer.confirmNow() == nil && s.dir.identity().OutlivedBy == nil
+}
+
+// clusterServes reports whether this node's leader serves, and a majority confirms it now.
+func (s *supersession) clusterServes() bool {
+	address, id := s.raft.LeaderWithID() // s.leader may learn of another leader only at its next poll
+	if id == "" || id == s.self {
+		return s.leader.get().isSelf && s.isElected()
+	}
+	reply, err := s.peers.Introduce(string(address), peer.Hello{ClusterID: s.clusterID(), Address: s.cfg.PeerAddress})
+	return err == nil && reply.ClusterID == s.clusterID() && reply.Leads
+}
+
 // answerReplaced returns a reply if the caller's cluster shares this one's history and must stop, and otherwise nil.
 func (s *supersession) answerReplaced(h peer.Hello) *peer.Reply {
-	origins, yieldsTo := s.origins()
-	related := h.ClusterID != s.clusterID() && descendsFromAny(h.ClusterID, h.Descent, origins)
-	wins := s.tokensAbove() > h.TokensAbove && !descendsFromAny(h.ClusterID, h.Descent, yieldsTo)
-	if !related || !wins {
+	if !s.replaces(h.ClusterID, h.Descent) {
+		return nil
+	}
+	s.setCaller(peer.Endpoint{ID: h.NodeID, Address: h.Address})
+	if !s.clusterServes() {
 		return nil
 	}
 	known, _ := peer.Find(s.configuration().Servers, peer.Name(h.NodeID))
-	return &peer.Reply{ClusterID: s.clusterID(), NodeID: s.self, Address: s.cfg.PeerAddress, Known: known.ID, Descent: s.descent()}
+	return &peer.Reply{ClusterID: s.clusterID(), NodeID: s.self, Address: s.cfg.PeerAddress, Known: known.ID, Descent: s.descent(), Serves: true}
 }
 
 // stopAsReplaced handles a reply from answerReplaced, and returns the error for the dial. It stops this node only
@@ -97,10 +135,21 @@ func (s *supersession) stopAsReplaced(reply peer.Reply) error {
 	if !slices.ContainsFunc(voters(s.configuration().Servers), func(v raft.Server) bool { return string(v.Address) == reply.Address }) {
 		return by.clusterError()
 	}
+	if !reply.Serves && !s.earlierBuildServes(reply) {
+		return by.clusterError()
+	}
 	by.Rebuilt = true
 	err := by.supersededError(s.dir)
 	s.dir.exclude(err, by.record)
 	return err
+}
+
+// earlierBuildServes reports whether the cluster that sent a reply serves. Builds up to f8a25ba0 claim to have replaced
+// this one even while they are starting or have no majority.
+func (s *supersession) earlierBuildServes(claim peer.Reply) bool {
+	isMember := func(reply peer.Reply) bool { return reply.ClusterID == claim.ClusterID }
+	_, leader := findLeader(s.survey(map[string]string{peer.Name(claim.NodeID): claim.Address}, []string{claim.Address}, isMember))
+	return leader.Leads
 }
 
 // outranks reports whether the node that sent a reply will stop for this one.
@@ -115,7 +164,10 @@ func (s *supersession) knownMembers() (members map[string]string, addresses []st
 	defer s.mu.Unlock()
 	members = make(map[string]string)
 	maps.Copy(members, s.note.Load().Members) // none after a restore into an empty directory
-	addresses = append(slices.Collect(maps.Values(members)), s.caller, s.dir.identity().Outlived)
+	addresses = append(slices.Collect(maps.Values(members)), s.caller.Address, s.dir.identity().Outlived)
+	if s.caller.Address != "" {
+		members[peer.Name(s.caller.ID)] = s.caller.Address
+	}
 	for m := range s.reported {
 		members[string(m.ID)] = m.Address
 		addresses = append(addresses, m.Address)
@@ -131,10 +183,20 @@ func (s *supersession) addMembers(members map[string]string) {
 	}
 }
 
-func (s *supersession) setCaller(address string) {
+func (s *supersession) setCaller(caller peer.Endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.caller = address
+	s.caller = caller
+}
+
+// callers returns the last caller's address by name, or nil.
+func (s *supersession) callers() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.caller.Address == "" {
+		return nil
+	}
+	return map[string]string{peer.Name(s.caller.ID): s.caller.Address}
 }
 
 // check queries each known member once. If one leads the old cluster, check records that and
@@ -205,9 +267,10 @@ func (s *successor) supersededError(d *directory) error {
 	cluster := d.identity().ClusterID
 	if s.Rebuilt {
 		return permanentErrorf("data directory %s belongs to cluster %s, but %w, which has replaced it through a recovery or restore: "+
-			"this member must not grant the same locks, so it will not start again; "+
-			"if that cluster is only a test copy, see \"If the old cluster comes back\" in the manual; otherwise, %s",
-			d.path, cluster, s.clusterError(), s.rejoinAdvice(d))
+			"this member must not grant the same locks, so it will not start again; keep this directory, because it may have the newest data; "+
+			"if that cluster is an abandoned recovery or a test copy, stop all its members, then run distlock cluster recover on the most up-to-date "+
+			"member of cluster %s (see \"If the old cluster comes back\" in the manual); if clients use that cluster, %s",
+			d.path, cluster, s.clusterError(), cluster, s.rejoinAdvice(d))
 	}
 	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
 		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
@@ -217,8 +280,8 @@ func (s *successor) supersededError(d *directory) error {
 // rejoinAdvice explains how this node can rejoin the successor's cluster.
 func (s *successor) rejoinAdvice(d *directory) (advice string) {
 	const (
-		empty   = "start it with an empty directory and --join instead of --initial-cluster"
-		renamed = "start it with an empty directory, another --node-id, and --join instead of --initial-cluster"
+		empty   = "move this directory aside, and start the member with a new one and --join instead of --initial-cluster"
+		renamed = "move this directory aside, and start the member with a new one, another --node-id, and --join instead of --initial-cluster"
 	)
 	name := d.identity().NodeID
 	switch aside, was := findMovedAside(d.path, s.ClusterID); {
@@ -229,12 +292,13 @@ func (s *successor) rejoinAdvice(d *directory) (advice string) {
 	case aside != "":
 		advice = fmt.Sprintf("move %s out of this directory, and start the member with that as its data directory", aside)
 	default: // the member with its name may be this node, with its former directory
-		advice = fmt.Sprintf("start it with its directory from cluster %s; if that is lost: %s or, if no other %s is running, run distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
+		advice = fmt.Sprintf("start it with its directory from cluster %s; if that is lost: %s or, if no other %s is running, "+
+			"run distlock cluster remove %s, then %s", s.ClusterID, renamed, name, name, empty)
 	}
 	if s.Lower {
 		advice += fmt.Sprintf("; but if this member has granted locks, guards will reject that cluster's lower tokens: "+
 			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force, "+
-			"start this member, and let the others join it with empty directories", d.path, name)
+			"start this member, and let the others join it with new directories", d.path, name)
 	}
 	return advice
 }

@@ -190,7 +190,7 @@ func testSupersededByNewLeader(t *testing.T, name, advice string) {
 // TestRecoveredMemberFindsNewMembers covers an old cluster whose leader joined after the
 // mistakenly recovered member was removed.
 func TestRecoveredMemberFindsNewMembers(t *testing.T) {
-	testSupersededByNewLeader(t, "n4", "start it with an empty directory and --join instead of --initial-cluster")
+	testSupersededByNewLeader(t, "n4", "move this directory aside, and start the member with a new one and --join instead of --initial-cluster")
 }
 
 // TestRecoveredMemberFindsItsReplacement covers an old cluster whose leader replaced the
@@ -218,7 +218,7 @@ func TestRejoinAdviceKeepsReplacement(t *testing.T) {
 				t.Errorf("start returned %v", err)
 			}
 		}
-		says("to keep the other, start it with an empty directory, another --node-id, and --join instead of --initial-cluster")
+		says("to keep the other, move this directory aside, and start the member with a new one, another --node-id, and --join instead of --initial-cluster")
 		aside, err := filepath.Glob(filepath.Join(cfg.Dir, datadir.Aside+"*"))
 		if err != nil || len(aside) != 1 {
 			t.Fatal(aside, err)
@@ -317,7 +317,7 @@ func TestRestoredMemberIgnoresLeaderlessCluster(t *testing.T) {
 		eventually(t, "n2 dials n1", func() bool {
 			restored.supersession.mu.Lock()
 			defer restored.supersession.mu.Unlock()
-			return restored.supersession.caller != ""
+			return restored.supersession.caller.Address != ""
 		})
 		if err := restored.supersession.check(); err != nil {
 			t.Error(err)

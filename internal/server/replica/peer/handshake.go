@@ -61,6 +61,8 @@ type Hello struct {
 	Index uint64 `json:"index,omitempty"`
 	// Hinted means that the caller has dialed a Hint, not the callee's peer address.
 	Hinted bool `json:"hinted,omitempty"`
+	// Incumbent, in an introduction to a member of the same cluster, is the leader of another one for which the caller is stopping.
+	Incumbent Endpoint `json:"incumbent,omitzero"`
 	Descent
 }
 
@@ -87,11 +89,20 @@ type Reply struct {
 	History bool              `json:"history,omitempty"` // the callee has a log
 	Known   raft.ServerID     `json:"known,omitempty"`   // the member that has the caller's name
 	At      string            `json:"at,omitempty"`      // that member's address
-	Leads   bool              `json:"leads,omitempty"`   // a quorum has just confirmed the callee as leader
+	Leads   bool              `json:"leads,omitempty"`   // a quorum has just confirmed the callee as leader, and it serves
+	Quorum  int               `json:"quorum,omitempty"`  // how many voters make a majority in the callee's cluster
+	// Elected is Leads, but is also set while the callee does not serve yet. Builds up to f8a25ba0 omit it.
+	Elected bool `json:"elected,omitempty"`
+	// LastGrant, with Elected, is when the callee's cluster last granted a lock; zero if the callee does not know.
+	LastGrant time.Time `json:"lastGrant,omitzero"`
+	// Callers, for a member of the callee's cluster, has the peer addresses of other clusters' members that dial the callee, by name.
+	Callers map[string]string `json:"callers,omitempty"`
 	Descent
 	GivesWay bool `json:"givesWay,omitempty"` // the callee would shut down for one of its origins
 	// Address is the callee's peer address, if its cluster has replaced the caller's. Known and Descent are then set too.
 	Address string `json:"address,omitempty"`
+	// Serves, with Address, means that a majority has just confirmed the callee's leader. Builds up to f8a25ba0 do not check that.
+	Serves bool `json:"serves,omitempty"`
 }
 
 // OtherClusterError indicates that the node at an address belongs to another cluster.

@@ -188,7 +188,7 @@ func (o *operator) expectExit(s *process.Server, why ...string) {
 	process.Await(o.T, fmt.Sprintf("a process to exit with one of %q", why), s.HasExited)
 	last := lastLines(s.Logs(), 1)
 	code := 78 // tells a supervisor not to restart it
-	if strings.Contains(last, "is using it") || strings.Contains(last, "just delete it") || strings.Contains(last, "cannot join") {
+	if strings.Contains(last, "is using it") || strings.Contains(last, "leave it unused") || strings.Contains(last, "cannot join") {
 		code = 1 // a restart may succeed once the other process exits or the old member is removed
 	}
 	if s.Cmd.ProcessState.ExitCode() != code || !strings.HasPrefix(last, "distlock: ") || !slices.ContainsFunc(why, func(s string) bool { return strings.Contains(last, s) }) {
@@ -306,7 +306,8 @@ func (o *operator) replace(m *process.Member) {
 // copyElsewhere starts a copy of a member's directory at a different address.
 func (o *operator) copyElsewhere(m *process.Member) {
 	dir := o.copyDir(m.DataDir)
-	o.expectExit(o.spawnOutsider("--peer-address", process.FreeAddress(o.T), "--data-dir", dir), "just delete it", "nothing is running at its old address") // the member may be down
+	o.expectExit(o.spawnOutsider("--peer-address", process.FreeAddress(o.T), "--data-dir", dir),
+		"leave it unused", "nothing is running at its old address") // the member may be down
 }
 
 // copyInPlace starts a member from an outdated copy of its directory.
