@@ -1,9 +1,7 @@
-# One durable server, built from this checkout. From its top directory, run:
+# For servers that were started from this file. Start new ones from compose.yaml in the top directory.
 #
-#   docker compose -f docs/deploy/compose.yaml up --build -d
-#
-# To run a release instead, set VERSION=x.y.z and omit --build. The console is at http://localhost:50080.
-# Other services of the project connect to distlock:50051 for gRPC, or to http://distlock:50080.
+# Compose names this project "deploy", after its folder, and the data is in the volume deploy_data. Another project
+# may have the same name, so never run "down --volumes" with this file. CHANGELOG.md says how to move.
 services:
   distlock:
     image: ghcr.io/distlock/distlock:${VERSION:-0.0.0-dev}
@@ -17,5 +15,4 @@ services:
     volumes: ["data:/var/lib/distlock"]
 
 volumes:
-  # "docker compose down --volumes" deletes this volume, which restarts tokens at 1.
   data:
