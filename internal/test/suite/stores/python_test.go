@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/distlock/distlock/fence/httpfence"
 	"github.com/distlock/distlock/fence/redisfence"
 	"github.com/distlock/distlock/fence/sqlfence"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 	"github.com/distlock/distlock/internal/test/suite/stores/servers"
 )
 
@@ -149,14 +149,10 @@ func TestPythonGuard(t *testing.T) {
 	}
 	alternateHolders(t, address, account, python("../../../../client/python/tests/program_sql.py", address, dsn), ways)
 
-	doc, err := os.ReadFile("../../../../docs/python.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	programs := regexp.MustCompile("(?s)```python stores\n(.*?)```").FindAllSubmatch(doc, -1)
+	programs := exampletest.Blocks(t, "docs/python.md", "python stores")
 	for _, program := range programs {
 		text := strings.NewReplacer("localhost:50051", address, "postgres://user@localhost/bank", dsn, "distlock.distlock_fence", sqlfence.DefaultTable).
-			Replace(string(program[1]))
+			Replace(program)
 		if out, err := python("-c", text).CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}

@@ -4,18 +4,14 @@ package examples
 
 import (
 	"bufio"
-	"context"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
-	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 	"github.com/distlock/distlock/internal/test/suite/stores/servers"
 )
 
@@ -31,15 +27,7 @@ func check(t *testing.T, err error) {
 // documented returns the first code block in a page that has the given language and contains text.
 func documented(t *testing.T, page, language, text string) string {
 	t.Helper()
-	content, err := os.ReadFile(filepath.Join(repository, page))
-	check(t, err)
-	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)\n```").FindAllStringSubmatch(string(content), -1) {
-		if strings.Contains(block[1], text) {
-			return block[1]
-		}
-	}
-	t.Fatalf("%s has no %s block with %q", page, language, text)
-	return ""
+	return exampletest.Block(t, page, language, text)
 }
 
 // command returns the command in the examples' README that contains text.
@@ -57,7 +45,7 @@ func startPostgres(t *testing.T) (url string) {
 
 // lockServer is a distlock server that runs until stop is called or the test ends.
 type lockServer struct {
-	*server.Server
+	*exampletest.Server
 	t     *testing.T
 	locks *client.Client
 	stop  func()
@@ -68,21 +56,16 @@ func startLockServer(t *testing.T) *lockServer {
 }
 
 func startLockServerWith(t *testing.T, cfg server.Config) *lockServer {
-	cfg.Address, cfg.HTTPAddress = "127.0.0.1", "127.0.0.1:0"
-	srv, err := server.New(cfg)
-	check(t, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- srv.Run(ctx) }()
-	stop := sync.OnceFunc(func() {
-		cancel()
-		check(t, <-done)
-	})
-	t.Cleanup(stop)
-	locks, err := client.New([]string{srv.Addr().String()})
-	check(t, err)
-	t.Cleanup(func() { locks.Close() })
-	return &lockServer{Server: srv, t: t, locks: locks, stop: stop}
+	return newLockServer(t, exampletest.Start(t, cfg))
+}
+
+// startProduction starts the production guide's server, which allows the locks with the given prefixes.
+func startProduction(t *testing.T, prefixes ...string) *lockServer {
+	return newLockServer(t, exampletest.StartProduction(t, prefixes...))
+}
+
+func newLockServer(t *testing.T, srv *exampletest.Server) *lockServer {
+	return &lockServer{Server: srv, t: t, locks: srv.Locks, stop: srv.Stop}
 }
 
 // process is a running shell command.
@@ -97,7 +80,7 @@ type process struct {
 func (s *lockServer) start(script string) *process {
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Dir = repository
-	cmd.Env = append(cmd.Environ(), "DISTLOCK_ENDPOINTS="+s.Addr().String(), "DISTLOCK_URL=http://"+s.HTTPAddr().String())
+	cmd.Env = append(cmd.Environ(), s.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that the cleanup reaches the child of go run
 	out, err := cmd.StdoutPipe()
 	check(s.t, err)
