@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -59,19 +58,7 @@ func start(t testing.TB, listen func(network, address string) (net.Listener, err
 	if err != nil {
 		t.Fatal(err)
 	}
-	srv, err := server.New(server.Config{Listener: listener, InMemory: true, Clock: clock, DrainTimeout: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Run(ctx) }()
-	t.Cleanup(func() {
-		cancel()
-		if err := <-ended; err != nil {
-			t.Error(err)
-		}
-	})
+	serve(t, listener, clock)
 	return &Server{Endpoint: listener.Addr().String(), Clock: clock, connect: connect, conns: make(map[net.Conn]struct{})}
 }
 
@@ -93,6 +80,9 @@ func (s *Server) Client(t testing.TB, opts ...client.Option) *client.Client {
 
 // Advance moves the clock forward by d, in steps small enough that no client misses a
 // renewal. It lets the server and clients run after each step.
+//
+// A wait for a busy lock runs on this clock too, so it ends with client.ErrNotAcquired only if
+// another goroutine calls Advance.
 func (s *Server) Advance(d time.Duration) {
 	const step = 50 * time.Millisecond
 	for ; d > 0; d -= step {

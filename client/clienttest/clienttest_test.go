@@ -1,6 +1,8 @@
 package clienttest_test
 
 import (
+	"log"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,14 @@ func TestStart(t *testing.T) { checkLockExpires(t, clienttest.Start(t)) }
 
 func TestStartInBubble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { checkLockExpires(t, clienttest.StartInBubble(t)) })
+}
+
+func TestUnusedServerStopsCleanly(t *testing.T) { clienttest.Start(t) }
+
+func TestStandardLoggerIsUnchanged(t *testing.T) {
+	if _, isFile := log.Writer().(*os.File); !isFile || log.Flags() != log.LstdFlags {
+		t.Errorf("the standard logger has a %T and the flags %d, want standard error and %d", log.Writer(), log.Flags(), log.LstdFlags)
+	}
 }
 
 // checkLockExpires checks that a lock survives a cut and expires while renewals are paused.

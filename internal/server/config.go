@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/capacity"
 	"github.com/distlock/distlock/internal/server/replica"
 	"github.com/distlock/distlock/lease"
 )
@@ -134,7 +135,7 @@ func (s *Server) Replica() *replica.Replica { return s.replica }
 func Defaults() Config {
 	return Config{
 		Address: "[::]", SnapshotBytes: 64 << 20, ElectionTimeout: time.Second,
-		MaxCalls: 100_000, MaxMessageBytes: 1 << 20, Bounds: lease.DefaultBounds(), DrainTimeout: 5 * time.Second,
+		MaxCalls: capacity.DefaultMaxCalls, MaxMessageBytes: capacity.DefaultMaxMessageBytes, Bounds: lease.DefaultBounds(), DrainTimeout: 5 * time.Second,
 		Logger: zap.NewNop(), Clock: clockwork.NewRealClock(), Listen: net.Listen, Dial: (&net.Dialer{}).DialContext, diskSpace: diskSpace,
 	}
 }

@@ -28,7 +28,7 @@ func (s *Server) PolicyHash() string              { return s.access.policy.Load(
 func (s *Server) Ready(ctx context.Context) error { return s.ready(ctx) }
 func (s *Server) Store() *lease.Store             { return s.store }
 func (s *Server) Consumers() []*pb.Consumer       { return s.transport.Consumers() }
-func (s *Server) Usage() []metrics.Limit          { return s.usage() }
+func (s *Server) Usage() []metrics.Limit          { return s.limitMetrics() }
 
 // PollFiles reloads the files that have changed, as the periodic poll does.
 func (s *Server) PollFiles(ctx context.Context) { s.reloadAll(ctx, false) }

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/distlock/distlock/internal/server/metrics"
+	"github.com/distlock/distlock/internal/server/capacity"
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -43,39 +42,19 @@ func (l *recentDurations) sorted() []time.Duration {
 }
 
 // usage returns the current usage of each limited resource.
-func (s *Server) usage() []metrics.Limit {
-	st, load, b := s.manager.Status(), s.transport.Load(), s.manager.Bounds()
-	list := []metrics.Limit{
-		{Of: "leases", Used: st.Leases, Most: b.MaxLeases}, {Of: "locks", Used: st.Locks, Most: b.MaxLocks},
-		{Of: "waiters", Used: st.Waiters, Most: b.MaxWaiters}, {Of: "commands", Used: s.manager.Pending(), Most: b.MaxPending},
-		{Of: "connections", Used: load.Connections, Most: s.maxConnections()}, {Of: "calls", Used: load.Calls, Most: s.cfg.MaxCalls},
-	}
-	if b.MaxStateBytes > 0 {
-		list = append(list, metrics.Limit{Of: "MiB of state", Used: int((s.manager.StateBytes() + 1<<19) >> 20), Most: int(b.MaxStateBytes >> 20)})
-	}
+func (s *Server) usage() []capacity.Limit {
+	list := capacity.Usage(s.manager, s.transport.Load(), s.maxConnections(), s.cfg.MaxCalls)
 	if s.http.visits != nil {
-		list = append(list, metrics.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.budget.http})
+		list = append(list, capacity.Limit{Of: "HTTP connections", Used: s.http.visits.CountBusy(), Most: s.budget.HTTP})
 	}
 	return list
 }
-
-// isNearLimit has the threshold from which doctor reports a limit.
-func isNearLimit(l metrics.Limit) bool { return l.Most > 0 && float64(l.Used) >= 0.75*float64(l.Most) }
 
 // healthReport builds the response to a Health call. It includes the digest at log index
 // digestIndex, or the latest digest if that is 0.
 func (s *Server) healthReport(digestIndex uint64) *pb.HealthResponse {
 	out := &pb.HealthResponse{NodeId: s.node().ID, Caps: capsProto(s.capsReached()), FailedReloads: s.failedReloads()}
-	used := s.usage()
-	if open, err := os.ReadDir("/proc/self/fd"); err == nil { // available on Linux
-		used = append(used, metrics.Limit{Of: "files", Used: len(open), Most: openFileLimit()})
-	}
-	for _, u := range used {
-		out.Usage = append(out.Usage, &pb.Usage{Of: u.Of, Used: uint64(u.Used), Most: uint64(u.Most)})
-	}
-	if slices.ContainsFunc(used, isNearLimit) {
-		out.Consumers = s.transport.Consumers()
-	}
+	capacity.Report(out, s.usage(), s.transport)
 	if d := s.data.Load(); d != nil && d.Size > 0 {
 		out.Disk = &pb.Disk{FreeBytes: d.Free, TotalBytes: d.Size}
 		if took := s.syncs.sorted(); len(took) > 0 {

@@ -42,13 +42,13 @@ func (s *Server) listenHTTP() (err error) {
 		if err != nil {
 			return fmt.Errorf("metrics: %w", err)
 		}
-		s.metricsPort.Listener, _ = bound.ListenFairly(l, s.budget.metrics, nil)
+		s.metricsPort.Listener, _ = bound.ListenFairly(l, s.budget.Metrics, nil)
 	}
 	if s.cfg.HTTPAddress != "" {
 		l, err := s.listenOn(s.cfg.HTTPAddress)
 		switch {
 		case err == nil:
-			s.http.Listener, s.http.visits = bound.ListenFairly(l, s.budget.http, nil)
+			s.http.Listener, s.http.visits = bound.ListenFairly(l, s.budget.HTTP, nil)
 		case s.cfg.HTTPOptional:
 			s.httpErr = err
 		default:

@@ -24,7 +24,7 @@ func (s *Server) status() metrics.Status {
 		Leader: st.Leader, Term: st.Term, Revision: st.Revision, LastToken: st.LastToken,
 		Leases: st.Leases, Locks: st.Locks, Holds: st.Holds, Waiters: st.Waiters, Pending: s.manager.Pending(),
 		OldestWait: s.manager.LongestWait(), Watches: load.Watches, Behind: max(load.Watches-s.manager.CaughtUp(), 0),
-		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.usage(),
+		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.limitMetrics(),
 	}
 	for _, i := range s.access.issuers.Status() {
 		out.Issuers = append(out.Issuers, metrics.Issuer{Name: i.Name, Keys: i.Keys, Up: i.Keys > 0 && i.Trouble == ""})
@@ -64,7 +64,7 @@ func (s *Server) countRejectedJWT(issuer, check string) {
 	}
 }
 
-func (s *Server) maxConnections() int { return cmp.Or(s.cfg.MaxConnections, s.budget.connections) }
+func (s *Server) maxConnections() int { return cmp.Or(s.cfg.MaxConnections, s.budget.Connections) }
 
 // pollDataDir measures the data directory periodically until ctx is canceled. A hung file system
 // then blocks only this goroutine, and never a scrape.
@@ -82,4 +82,11 @@ func (s *Server) pollDataDir(ctx context.Context) {
 		case <-ticker.Chan():
 		}
 	}
+}
+
+func (s *Server) limitMetrics() (list []metrics.Limit) {
+	for _, l := range s.usage() {
+		list = append(list, metrics.Limit(l))
+	}
+	return list
 }

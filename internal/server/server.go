@@ -27,6 +27,7 @@ import (
 
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/bound"
+	"github.com/distlock/distlock/internal/server/capacity"
 	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/internal/server/metrics"
@@ -46,7 +47,7 @@ type Server struct {
 	manager   *lease.Manager
 	transport *transport.Server
 	started   time.Time
-	budget    fileBudget
+	budget    capacity.FileBudget
 	sockets   *bound.Spare // lends the descriptors that gRPC is not using to WebSockets
 	tls       tlsState
 	access    access
@@ -126,11 +127,12 @@ func prepare(cfg Config) (*Server, []error) {
 	if errs := cfg.normalize(); errs != nil {
 		return nil, errs
 	}
-	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now(), budget: newFileBudget(openFileLimit(), cfg.HTTPAddress != "", cfg.MaxConnections)}
-	s.sockets = bound.NewSpare(s.budget.connections, s.budget.http)
+	s := &Server{cfg: cfg, listener: cfg.Listener, started: cfg.Clock.Now()}
+	s.budget = capacity.NewFileBudget(capacity.OpenFileLimit(), cfg.HTTPAddress != "", cfg.MaxConnections)
+	s.sockets = bound.NewSpare(s.budget.Connections, s.budget.HTTP)
 	s.groups = lease.NewGroups(cfg.MetricsGroups)
 	var errs []error
-	if available := s.budget.connections; cfg.MaxConnections > available {
+	if available := s.budget.Connections; cfg.MaxConnections > available {
 		errs = append(errs, fmt.Errorf("the open file limit allows only %d client connections, but %d were requested; raise the limit (ulimit -n) or lower --max-connections", available, cfg.MaxConnections))
 	}
 	if !cfg.InMemory {
@@ -179,8 +181,8 @@ func (s *Server) openLog() error {
 		synced = func(took time.Duration) { s.syncs.add(took); s.metrics.Synced(took) }
 	}
 	config := replica.Config{
-		MaxStrangers: s.budget.handshakes, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version, SnapshotBytes: s.cfg.SnapshotBytes,
-		NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
+		MaxStrangers: s.budget.Handshakes, Dir: s.cfg.DataDir, Store: s.store, Logger: s.cfg.Logger, Version: s.cfg.Version,
+		SnapshotBytes: s.cfg.SnapshotBytes, NodeID: s.cfg.NodeID, PeerAddress: s.cfg.PeerAddress, PeerListen: s.cfg.PeerListen,
 		InitialCluster: s.cfg.InitialCluster, Moved: s.cfg.Moved, Join: s.cfg.Join != "", PeerTLS: s.tls.peers.source(),
 		ElectionTimeout: s.cfg.ElectionTimeout, ClientAddress: s.clientAddress(), Synced: synced,
 		Policy: func() string { return s.access.policy.Load().Hash() }, Settings: s.sharedSettings,

@@ -78,14 +78,17 @@ var allowedImports = map[string][]string{
 	"internal/server": {
 		"internal/connerr", "internal/server/auth", "internal/server/issuers", "internal/pki", "internal/tlsfiles", "internal/userfile", "internal/server/bound",
 		"internal/server/console", "internal/server/gateway", "internal/server/history", "internal/server/metrics", "internal/server/replica",
-		"internal/server/expect", "internal/server/replica/peer",
+		"internal/server/capacity", "internal/server/expect", "internal/server/replica/peer",
 		"transport", "lease", "lease/machine", "fence", "proto/distlock", "proto/distlock/v1", "internal/fsync",
 	},
+	"internal/server/capacity": {"lease", "transport", "proto/distlock/v1"},
 	"client": {
 		"internal/clientnet", "internal/connerr", "internal/division", "internal/duration", "internal/enclosing", "internal/featurelevel",
 		"internal/tlsfiles", "internal/userfile", "fence", "proto/distlock/v1", "proto/reason", "proto/wire",
 	},
-	"client/clienttest":       {"client", "internal/server", "internal/test/kit/memnet", "fence", "proto/distlock/v1"},
+	"client/clienttest": {
+		"client", "internal/server/capacity", "internal/server/expect", "internal/test/kit/memnet", "lease", "transport", "proto/distlock/v1",
+	},
 	"internal/server/auth":    {"proto/reason", "internal/duration", "internal/escape", "internal/userfile", "internal/yamlfile", "internal/fsync"},
 	"internal/server/issuers": {"internal/server/auth", "internal/tlsfiles", "internal/userfile", "internal/yamlfile"},
 	"internal/server/metrics": {"internal/division"},
@@ -173,7 +176,7 @@ func forbiddenInGuard(dir, path string) bool {
 // topLevelEntries lists what may be in the top-level directory, apart from dotfiles.
 var topLevelEntries = []string{
 	"cmd", "client", "docs", "fence", "internal", "lease", "proto", "transport",
-	"go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "Makefile", "Dockerfile",
+	"go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "Makefile", "Dockerfile", "compose.yaml",
 }
 
 // pkg is the part of the `go list -json` output that these tests use.
@@ -258,22 +261,49 @@ func TestProgramFromReadmeIsAllowed(t *testing.T) {
 	}
 }
 
+// dependencies returns the fields that `go list -deps` prints.
+func dependencies(t *testing.T, args ...string) []string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.Command("go", append([]string{"list", "-deps"}, args...)...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list: %v\n%s", err, &stderr)
+	}
+	return strings.Fields(string(out))
+}
+
+// tidyDependencies returns the dependencies of some packages, and those of the tests of each one in this module.
+func tidyDependencies(t *testing.T, patterns ...string) []string {
+	t.Helper()
+	imported := slices.DeleteFunc(dependencies(t, patterns...), func(path string) bool { return !strings.HasPrefix(path, module) })
+	return dependencies(t, append([]string{"-test"}, imported...)...)
+}
+
+// TestClienttestAddsFewModules checks what importing clienttest adds to a module that already uses the client.
+func TestClienttestAddsFewModules(t *testing.T) {
+	const modulePath = "-f={{with .Module}}{{.Path}}{{end}}"
+	allowed := append(dependencies(t, modulePath, module+"/client"), "github.com/tidwall/btree", "go.etcd.io/bbolt", "go.yaml.in/yaml/v3", "golang.org/x/sync")
+	required := dependencies(t, modulePath, module+"/client/clienttest")
+	slices.Sort(required)
+	for _, path := range slices.Compact(required) {
+		if !slices.Contains(allowed, path) {
+			t.Errorf("clienttest depends on %s, which its users would inherit; remove the import", path)
+		}
+	}
+	for _, path := range tidyDependencies(t, module+"/client/clienttest") {
+		if strings.HasPrefix(path, "github.com/hashicorp/") || strings.HasPrefix(path, "github.com/coreos/") {
+			t.Errorf("go mod tidy reaches %s from clienttest; remove the import, or move the test that has it to internal/test", path)
+		}
+	}
+}
+
 // TestLibrariesDoNotReachServer checks that neither the client, nor a guard, nor the tests of a
 // package that they import depend on the server. go mod tidy follows those tests, and would add
 // the server's dependencies to the user's go.sum.
 func TestLibrariesDoNotReachServer(t *testing.T) {
-	list := func(args ...string) []string {
-		var stderr bytes.Buffer
-		cmd := exec.Command("go", append([]string{"list", "-deps"}, args...)...)
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			t.Fatalf("go list: %v\n%s", err, &stderr)
-		}
-		return strings.Fields(string(out))
-	}
-	imported := slices.DeleteFunc(list(module+"/client", module+"/fence/..."), func(path string) bool { return !strings.HasPrefix(path, module) })
-	for _, path := range list(append([]string{"-test"}, imported...)...) {
+	for _, path := range tidyDependencies(t, module+"/client", module+"/fence/...") {
 		if path == module+"/lease" || strings.HasPrefix(path, "github.com/hashicorp/") {
 			t.Errorf("a library or its tests depend on %s; move the test to internal/test", path)
 		}

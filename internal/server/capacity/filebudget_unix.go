@@ -1,6 +1,6 @@
 //go:build unix
 
-package server
+package capacity
 
 import (
 	"math"
@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openFileLimit returns how many files this process may have open.
-func openFileLimit() int {
+// OpenFileLimit returns how many files this process may have open.
+func OpenFileLimit() int {
 	var limit unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return 1024
