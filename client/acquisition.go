@@ -8,6 +8,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/jonboulle/clockwork"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -433,13 +434,25 @@ func (a *acquisition) run(ctx context.Context, names []string) (*Lock, error) {
 	switch _, lost := errors.AsType[*LostError](err); {
 	case isRejected(err), lost, errors.Is(err, ErrClosed):
 	case callerCtx.Err() != nil: // a server that had queued the request would have responded by now
-		return nil, &notAcquiredError{c.conns.asUnavailable(err), callerCtx.Err()}
+		return nil, &notAcquiredError{a.asUnavailable(err), callerCtx.Err()}
 	case ctx.Err() != nil && !errors.Is(err, ErrUnavailable):
-		return nil, c.conns.asUnavailable(ctx.Err())
+		return nil, a.asUnavailable(ctx.Err())
 	case grant != nil: // its verification may have timed out
 		return nil, c.conns.asUnavailable(err)
 	}
 	return nil, err
+}
+
+// asUnavailable is like connections.asUnavailable, but adds advice if a test's fake clock has not reached the end of the wait.
+func (a *acquisition) asUnavailable(err error) error {
+	sawOutage := errors.Is(err, ErrUnavailable)
+	err = a.c.conns.asUnavailable(err)
+	_, isFake := a.c.clock.(*clockwork.FakeClock)
+	isWaiting := a.maybeReceived && a.o.wait != nil && a.c.now()-a.began < *a.o.wait
+	if isFake && isWaiting && !sawOutage && errors.Is(err, ErrUnavailable) {
+		return fmt.Errorf("the wait cannot time out until the fake clock moves; call Advance while another goroutine waits, or use TryAcquire (%w)", err)
+	}
+	return err
 }
 
 // notAcquiredError is the error of an acquisition whose context is done. err describes what
