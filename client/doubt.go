@@ -75,6 +75,23 @@ func (l *Lock) doubtError() error {
 	return fmt.Errorf("lock %q is %w: no renewal was acknowledged before its deadline", l.Name(), ErrInDoubt)
 }
 
+// jobErr is like Err, but keeps reporting a doubt after the release, until a server has confirmed that release.
+func (l *Lock) jobErr() error {
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
+	if l.endedInDoubt {
+		return l.doubtError()
+	}
+	return l.err()
+}
+
+// confirmRelease records that a lock in doubt was held until its release.
+func (l *Lock) confirmRelease() {
+	l.client.renewal.mu.Lock()
+	defer l.client.renewal.mu.Unlock()
+	l.primary().endedInDoubt = false
+}
+
 // unknownRequests returns the request IDs that a renewal has named and the server has no hold or waiter for.
 func unknownRequests(resp *pb.KeepAliveResponse) (unknown map[uint64]bool) {
 	for _, r := range resp.GetRequests() {

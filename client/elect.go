@@ -37,8 +37,9 @@ const stuckAfter = 10 * time.Second
 //
 // If lead returns after the lock was lost or recalled, Elect discards its result and
 // campaigns again. It never does so while lead is still running (see ErrLeaderStuck). If lead returns for any
-// other reason, Elect resigns and returns lead's result. AtMost therefore limits each term.
-// If the lock is in doubt at that time, the resignation shows whether it was lost. If no server
+// other reason, Elect resigns and returns lead's result, even if lead has released the lock itself.
+// AtMost therefore limits each term.
+// If the lock is in doubt when lead returns, the resignation shows whether it was lost. If no server
 // responds, the error wraps ErrInDoubt.
 //
 // Before returning, Elect waits up to two seconds for a server to acknowledge the
@@ -100,10 +101,11 @@ func (l *Lock) lead(ctx context.Context, fn func(context.Context, *Lock) error) 
 	case ctx.Err() != nil:
 		return false, err
 	}
-	ended := l.Err()
-	isLost := ended != nil && !errors.Is(ended, ErrInDoubt)
-	deposed = leading.Err() != nil || isLost
-	inDoubt = ended != nil && !deposed
+	ended := l.jobErr()
+	_, isLost := errors.AsType[*LostError](ended)
+	_, isRecalled := l.Recall()
+	deposed = isLost || isRecalled || l.client.renewal.isClosed() // after Close, the next campaign returns ErrClosed
+	inDoubt = errors.Is(ended, ErrInDoubt) && !deposed
 	return deposed, err
 }
 

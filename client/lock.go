@@ -31,10 +31,13 @@ type Lock struct {
 	onRecall   func(Recall) // may be nil
 	isReadLock bool         // shared without a limit
 
+	jobDone <-chan struct{} // of the context that Do or Elect passes to its function; otherwise nil
+
 	original *Lock // the first handle if this one came from Share, else nil; it holds the state below, except released
 
 	// renewal.mu guards these.
 	released       bool          // this handle has been released
+	endedInDoubt   bool          // released while in doubt, and no server has confirmed the release
 	sharedHandles  int           // number of unreleased handles created by Share
 	knownSince     uint64        // renewal.lastBatch when the lock joined its Lease
 	vouchedUntil   time.Duration // caps the deadline until a later batch is acknowledged; otherwise unlimited
@@ -261,6 +264,8 @@ func (l *Lock) GiveBack(ctx context.Context) error {
 // the handover fails and the lock is released normally, refused is the handover's error.
 func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused error) {
 	c, s := l.client, l.session
+	ctx, cancel := l.releaseContext(ctx)
+	defer cancel()
 	last, state, lost := c.renewal.release(l, all)
 	if last && !state.closed {
 		defer c.renewal.releases.Done()
@@ -282,6 +287,9 @@ func (l *Lock) release(ctx context.Context, to uint64, all bool) (err, refused e
 	err, refused = c.cleanup.send(ctx, &t)
 	if errors.Is(err, errOtherCluster) {
 		return cmp.Or(lost, l.lossError(&LostError{Cause: CauseExpired})), nil
+	}
+	if err == nil && state.inDoubt {
+		l.confirmRelease()
 	}
 	if err != nil && (t.receiverAway(err) || !isFinal(err)) {
 		if s.implicit && !s.passive {

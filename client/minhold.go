@@ -42,6 +42,8 @@ func (l *Lock) ReleaseUnused(ctx context.Context) error {
 	if l.atLeast == 0 || errors.Is(l.Err(), ErrReleased) {
 		return l.GiveBack(ctx)
 	}
+	ctx, cancel := l.releaseContext(ctx)
+	defer cancel()
 	last, state, _ := c.renewal.release(l, false)
 	switch {
 	case !last: // another handle may be in use

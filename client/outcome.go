@@ -29,6 +29,7 @@ func (l *Lock) SetOutcome(o Outcome) {
 
 // runJob calls fn with the context working, and records how it ended. ctx is the context of the caller of Do or Elect.
 func (l *Lock) runJob(ctx, working context.Context, fn func(context.Context, *Lock) error) (err error) {
+	l.jobDone = working.Done()
 	err = errPanic // stays unless fn returns; recovering would change the panic's stack trace
 	defer func() { l.recordOutcome(jobOutcome(ctx, err)) }()
 	return fn(working, l)

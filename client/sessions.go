@@ -275,7 +275,10 @@ func (r *renewal) release(l *Lock, all bool) (last bool, state releaseState, los
 		r.end(l.session, cause)
 	}
 	state = r.beginRelease(l.session)
-	state.inDoubt = inDoubt && l.session.implicit
+	if inDoubt && l.session.implicit {
+		l.endedInDoubt = true
+	}
+	state.inDoubt = l.endedInDoubt
 	if lost == nil {
 		state.outcome = l.outcome
 	}
