@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -167,7 +168,7 @@ func ExampleReplace() {
 		case <-batch.Recalled():
 			recall, _ := batch.Recall()
 			fmt.Println("batch job yields to", recall.By)
-			done <- batch.GiveBack(ctx)
+			done <- batch.HandOver(ctx, recall.ToLeaseID) // or GiveBack
 		case <-batch.Done():
 			done <- batch.Err()
 		}
@@ -183,4 +184,185 @@ func ExampleReplace() {
 		log.Fatal(err)
 	}
 	fmt.Println("urgent job has a higher token:", urgent.Token() > batch.Token())
+}
+
+func ExampleLock_SetValue() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	lock, err := c.Acquire(ctx, "scheduler")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer lock.Release(ctx)
+	if err := lock.SetMetadata(ctx, map[string]string{"zone": "east"}); err != nil {
+		log.Fatal(err)
+	}
+	if err := lock.SetValue(ctx, "10.0.0.7:8080"); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func ExampleLock_ReleaseUnused() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	lock, err := c.Acquire(ctx, "batch", client.AtLeast(time.Minute))
+	if err != nil {
+		log.Fatal(err)
+	}
+	// No work has started, so end the minimum hold time too.
+	if err := lock.ReleaseUnused(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func ExampleClient_List() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	for info, err := range c.List(ctx, "orders/", client.HasWaiters()) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(c.Explain(ctx, info.Name)) // what its waiters are waiting for
+	}
+}
+
+func ExampleClient_HistoryPages() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	for page, err := range c.HistoryPages(ctx, "orders/", client.AsPrefix()) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(page.Entries, page.Gaps)
+	}
+	fmt.Println(c.HistoryAt(ctx, time.Now(), "orders/")) // the holders and waiters at that time
+}
+
+func ExampleClient_Recall() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	info, err := c.Get(ctx, "orders/7")
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, holder := range info.Holders {
+		if err := c.Recall(ctx, info.Name, client.RecallRequest{Token: holder.Token, Within: time.Minute}); err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(c.CheckToken(ctx, info.Name, holder.Token)) // live until the holder releases the lock
+	}
+}
+
+func ExampleAdmin_Grant() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	admin := c.Admin()
+	id, err := admin.Grant(ctx, time.Minute)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer admin.RevokeOwn(ctx, id)
+	lock, err := c.Acquire(ctx, "deploy", client.UnderLeaseID(id))
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := admin.KeepAlive(ctx, id); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(admin.Lease(ctx, id))
+	if err := admin.ReleaseWithOutcome(ctx, "deploy", lock.Token(), client.Outcome{Succeeded: true}); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func ExampleAdmin_RevokeLease() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	for lease, err := range c.Admin().LeasesOf(ctx, "dead-host", "") {
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := c.Admin().RevokeLease(ctx, lease.ID, client.RevokeRequest{}); err != nil {
+			log.Fatal(err)
+		}
+	}
+}
+
+func ExampleAdmin() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	admin := c.Admin()
+	fmt.Println(admin.WhoAmI(ctx))
+	fmt.Println(admin.Status(ctx))
+	fmt.Println(admin.Health(ctx, 0))
+	fmt.Println(c.Expectations(ctx)) // unmet ones first
+
+	var backup bytes.Buffer // or a file
+	if err := admin.Backup(ctx, &backup); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// A new server, n4, replaces the member n1.
+func ExampleAdmin_AddMember() {
+	ctx := context.Background()
+	c, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	admin := c.Admin()
+	if err := admin.AddMember(ctx, "n4", "127.0.0.1:6454"); err != nil {
+		log.Fatal(err)
+	}
+	if err := admin.PromoteMember(ctx, "n4"); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := admin.TransferLeadership(ctx, "n4"); err != nil {
+		log.Fatal(err)
+	}
+	if err := admin.RemoveMember(ctx, "n1"); err != nil {
+		log.Fatal(err)
+	}
 }

@@ -7,113 +7,186 @@ import (
 	"go/format"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/filefence"
-	"github.com/distlock/distlock/internal/server"
-	"github.com/distlock/distlock/internal/test/kit/porttest"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 )
 
-// shortExamples is the program around the short examples in docs/client.md.
+const clientPage = "docs/client.md"
+
+// shortExamples is the program around the short examples. Its argument is the index of the one to run.
 const shortExamples = `package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"io"
 	"log"
 	"os"
 	"time"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/filefence"
 )
 
-var _ = []any{bytes.Equal, errors.Is, log.Print, os.Exit, time.Now, fence.Pass{}, filefence.New}
+var _ = []any{errors.Is, time.Now, filefence.New}
 
-func must(err error) {
-	if err != nil {
-		panic(err)
-	}
+// work stands for work that lasts until standard input ends.
+func work() error {
+	log.Println("working")
+	_, err := io.ReadAll(os.Stdin)
+	return err
+}
+
+var examples = map[string]func(context.Context, *client.Client) error{
+	%s
 }
 
 func main() {
-	ctx := context.Background()
-	locks, err := client.New([]string{"localhost:50051"})
-	must(err)
+	locks, err := client.NewFromEnv()
+	if err != nil {
+		log.Fatal(err)
+	}
 	defer locks.Close()
-	%s
+	if err := examples[os.Args[1]](context.Background(), locks); err != nil {
+		log.Fatal(err)
+	}
+	log.Println("succeeded")
 }`
 
-// setsError matches a line that assigns err, unless a function literal continues the statement.
-var setsError = regexp.MustCompile(`(?m)^\t*(for \w+, err := range .*|(\w+, )*err :?= .*[^{\n])$`)
-
-// continued returns a program that runs short examples in order, with the error checks that the page omits.
-func continued(t *testing.T, examples ...string) string {
-	var body strings.Builder
-	for _, example := range examples {
-		fmt.Fprintf(&body, "func() {\n%s\nmust(err)\n}()\n", setsError.ReplaceAllString(example, "$0\nmust(err)"))
+// buildShortExamples builds one program for all examples, and returns the command that runs each.
+func buildShortExamples(t *testing.T, examples ...string) (commands []string) {
+	var functions strings.Builder
+	for i, example := range examples {
+		fmt.Fprintf(&functions, "\"%d\": func(ctx context.Context, locks *client.Client) error {\n%s\n},\n", i, example)
 	}
-	source, err := format.Source(fmt.Appendf(nil, shortExamples, &body))
+	source, err := format.Source(fmt.Appendf(nil, shortExamples, &functions))
 	check(t, err)
-	return strings.TrimSpace(string(source))
+	dir, _ := buildProgram(t, strings.TrimSpace(string(source)))
+	for i := range examples {
+		commands = append(commands, fmt.Sprintf("%s/program %d", dir, i))
+	}
+	return commands
 }
 
-func TestClientPageExamples(t *testing.T) {
+// withWork returns the short example that has a placeholder for work, with that placeholder replaced.
+func withWork(t *testing.T, placeholder, work string) string {
+	return strings.Replace(documented(t, clientPage, "golang", placeholder), placeholder, work, 1)
+}
+
+func TestClientPageProgram(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(repository, "docs/client.md"))
-	check(t, err)
-	var examples []string
-	for _, block := range regexp.MustCompile("(?s)```golang\n(.*?)\n```").FindAllStringSubmatch(string(page), -1) {
-		if !strings.HasPrefix(block[1], "package ") {
-			examples = append(examples, block[1])
+	srv := startProduction(t, "orders/")
+	dir, _ := buildProgram(t, documented(t, clientPage, "go", "package main"))
+	program := exampletest.Example{Command: dir + "/program", Lock: "orders/42"}
+	srv.start(program.Command).exits(0)
+	srv.CheckBusy(t, program)
+	srv.CheckBroken(t, program)
+}
+
+func TestClientPageExamplesRunAsPrinted(t *testing.T) {
+	t.Parallel()
+	examples := slices.DeleteFunc(exampletest.Blocks(t, clientPage, "golang"), func(block string) bool { return strings.HasPrefix(block, "package ") })
+	srv, dir := startProduction(t, "import", "backfill", "nightly", "report.txt", "account/", "orders/"), t.TempDir()
+	for i, command := range buildShortExamples(t, examples...) {
+		command = "cd " + dir + "; " + command
+		switch example := examples[i]; {
+		case strings.Contains(example, ".Watch("):
+			checkWatchesOrders(t, srv, command)
+		case strings.Contains(example, "nightly.txt"):
+			checkRunsJobOnce(t, srv, command, dir)
+		case strings.Contains(example, "filefence.New"):
+			checkGuardsReport(t, srv, command, dir)
+		default:
+			srv.start(command).exits(0)
 		}
 	}
-	// The last example replaces n1 with n4.
-	peer, newPeer := porttest.Examples.Address(t), porttest.Examples.Address(t)
-	srv := startLockServerWith(t, server.Config{DataDir: t.TempDir(), PeerAddress: peer, HistoryAge: time.Hour, HistoryBytes: 16 << 20})
-	startLockServerWith(t, server.Config{DataDir: t.TempDir(), NodeID: "n4", PeerAddress: newPeer, Join: srv.Addr().String(), Learner: true})
-	addresses := strings.NewReplacer(client.DefaultEndpoint, srv.Addr().String(), "127.0.0.1:6454", newPeer)
-	for _, source := range []string{documented(t, "docs/client.md", "go", "package main"), continued(t, examples...)} {
-		_, run := buildProgram(t, addresses.Replace(source))
-		run().exits(0)
-	}
 }
 
-func TestClientPageGuardsItsWrite(t *testing.T) {
-	t.Parallel()
-	dir, run := buildProgram(t, continued(t, documented(t, "docs/client.md", "golang", "filefence.New")))
-	run().exits(0)
-
-	guard, err := filefence.New(dir)
+func checkWatchesOrders(t *testing.T, srv *lockServer, command string) {
+	watcher := srv.start(command)
+	watcher.await("0 locks")
+	_, err := srv.Locks.Acquire(t.Context(), "orders/7")
 	check(t, err)
-	_, err = os.Stat(guard.Path("report.txt"))
-	check(t, err)
-	check(t, guard.Raise(t.Context(), "report.txt", newest))
-	stale := run()
-	stale.await("rejected: .* is stale")
-	stale.exits(1)
+	watcher.await("orders/7")
 }
 
-func TestClientPageRunsItsJobOnce(t *testing.T) {
-	t.Parallel()
-	dir, run := buildProgram(t, continued(t, documented(t, "docs/client.md", "golang", "nightly.txt")))
-	run().exits(0)
+func checkRunsJobOnce(t *testing.T, srv *lockServer, command, dir string) {
+	srv.start(command).exits(0)
 	check(t, os.Remove(filepath.Join(dir, "nightly.txt")))
-	run().exits(0)
+	srv.start(command).exits(0)
 	if _, err := os.Stat(filepath.Join(dir, "nightly.txt")); err == nil {
 		t.Error("the job ran again within its minimum hold time")
 	}
 }
 
-func TestClientPageTestsALostLock(t *testing.T) {
+func checkGuardsReport(t *testing.T, srv *lockServer, command, dir string) {
+	srv.start(command).exits(0)
+	guard, err := filefence.New(dir)
+	check(t, err)
+	_, err = os.Stat(guard.Path("report.txt"))
+	check(t, err)
+
+	raise := func(next fence.Pass) error { return guard.Raise(t.Context(), "report.txt", next) }
+	example := exampletest.Example{Command: command, Lock: "report.txt", Success: "succeeded", Overtake: raise}
+	srv.CheckBusy(t, example)
+	srv.CheckBroken(t, example)
+
+	check(t, raise(newest))
+	stale := srv.start(command)
+	stale.await("is stale")
+	stale.exits(1)
+}
+
+func TestClientPageExamplesStopWithoutTheirLock(t *testing.T) {
+	t.Parallel()
+	const step = `log.Println("step", step)`
+	tests := []struct{ name, lock, source, success string }{
+		{"loss", "import", withWork(t, "time.After(time.Second)", "func() chan int { go work(); return nil }()"), "succeeded"},
+		{"first step", "backfill", withWork(t, step, step+"; work(); <-lock.Done()"), "step 1|succeeded"},
+		{"last step", "backfill", withWork(t, step, "if step == 2 { work() }"), "succeeded"},
+		{"lease", "account/1", withWork(t, `log.Println("working with token", accounts.Token())`, "work()"), "succeeded"},
+	}
+	var sources []string
+	for _, test := range tests {
+		sources = append(sources, test.source)
+	}
+	commands := buildShortExamples(t, sources...)
+	for i, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			srv := startLockServer(t)
+			example := exampletest.Example{Command: commands[i], Lock: test.lock, Working: "working", Success: test.success, Stopped: "operator"}
+			srv.CheckBusy(t, example)
+			srv.CheckBroken(t, example)
+		})
+	}
+}
+
+func TestClientPageJobReportsItsFailures(t *testing.T) {
+	t.Parallel()
+	const job = `return os.WriteFile("nightly.txt", []byte("done\n"), 0o644)`
+	commands := buildShortExamples(t, withWork(t, job, "return work()"), withWork(t, job, `_, err := locks.TryAcquire(ctx, "inner"); return err`))
+
+	srv := startLockServer(t)
+	example := exampletest.Example{Command: commands[0], Lock: "nightly", Working: "working", Stopped: "operator"}
+	srv.CheckBusy(t, example)
+	srv.CheckBroken(t, example)
+
+	srv = startLockServer(t)
+	_, err := srv.Locks.Acquire(t.Context(), "inner")
+	check(t, err)
+	refused := srv.start(commands[1])
+	refused.await("inner")
+	refused.exits(1)
+}
+
+func TestClientPageTestsPass(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "orders_test.go")
-	check(t, os.WriteFile(file, []byte(documented(t, "docs/client.md", "golang", "TestLostLock")+"\n"), 0o600))
+	check(t, os.WriteFile(file, []byte(documented(t, clientPage, "golang", "package orders")+"\n"), 0o600))
 	startLockServer(t).start("go test -vet=off " + file).exits(0)
 }
