@@ -75,6 +75,10 @@ func sqlState(err error) string {
 	if errors.As(err, &state) {
 		return state.SQLState()
 	}
+	var fields interface{ Field(byte) string } // Bun's driver
+	if errors.As(err, &fields) {
+		return fields.Field('C')
+	}
 	return ""
 }
 
