@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock/internal/cli/bench"
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 func benchCommand() *cobra.Command {
@@ -57,10 +59,7 @@ func benchCommand() *cobra.Command {
 				f.Beside = append(f.Beside, peer)
 			}
 			f.Unary = f.Unary || !stream
-			if f.Options = r.access.options(); f.Pipeline > 0 && len(f.Options) > 0 {
-				return cmdline.Usage("--pipeline does not support TLS or tokens")
-			}
-			f.Options = append(f.Options, client.WithCallTimeout(r.timeout))
+			setBenchAccess(f, r)
 			c, err := r.dial() // only to validate the flags
 			if err != nil {
 				return err
@@ -103,6 +102,20 @@ func benchCommand() *cobra.Command {
 		},
 	})
 	return r.addOutput(cmd, output.BasicFormats)
+}
+
+// setBenchAccess passes the connection flags to a benchmark.
+func setBenchAccess(f *bench.Config, r *remote) {
+	f.Options = append(r.access.options(), client.WithCallTimeout(r.timeout))
+	if r.access.usesTLS() {
+		f.TLS = &r.access.files
+	}
+	switch {
+	case r.access.githubAudience != "":
+		f.Token = r.access.githubToken
+	case r.access.tokenFile != "":
+		f.Token = func(context.Context) (string, error) { return userfile.ReadToken(r.access.tokenFile) }
+	}
 }
 
 func benchTable(w io.Writer, results []bench.Result) {

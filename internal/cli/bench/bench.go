@@ -10,6 +10,7 @@ package bench
 import (
 	"context"
 	cryptorand "crypto/rand"
+	"crypto/tls"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -44,8 +45,12 @@ var Modes = [][2]string{
 
 // Config describes a benchmark run.
 type Config struct {
-	Endpoint    string
-	Options     []client.Option // passed to every client
+	Endpoint string
+	Options  []client.Option // passed to every client
+	// TLS and Token repeat the credentials in Options, for the raw streams and the metrics. Each may be nil.
+	TLS   *client.TLSFiles
+	Token func(context.Context) (string, error)
+
 	Mode        string
 	Workers     int
 	Connections int
@@ -121,17 +126,11 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	ctx, abort := context.WithCancel(ctx)
 	defer abort()
 	b := &bench{Config: cfg, run: strconv.FormatUint(uniqueID()%(1<<40), 36), abort: abort}
-	c, err := client.New([]string{cfg.Endpoint}, cfg.Options...)
-	if err != nil {
+	if err := b.checkServer(ctx); err != nil {
 		return nil, err
 	}
-	defer c.Close()
-	status, err := c.Admin().Status(ctx) // check that the server responds before starting the load
-	if err != nil {
+	if err := b.loadTLS(); err != nil {
 		return nil, err
-	}
-	if status.Leader != "" && status.Leader != status.NodeID {
-		fmt.Fprintf(cfg.Progress, "%s is a follower, so the results may be those of forwarded unary calls\n", status.NodeID)
 	}
 	var list []contender
 	if len(cfg.Echo) > 0 {
@@ -198,7 +197,22 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 type bench struct {
 	Config
 	run   string             // makes this run's lock names unique
+	tls   *tls.Config        // nil for plaintext
 	abort context.CancelFunc // cancels the run's context, and with it all calls and streams
+}
+
+// checkServer makes sure that the server responds before the load starts.
+func (b *bench) checkServer(ctx context.Context) error {
+	c, err := b.newClient()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	status, err := c.Admin().Status(ctx)
+	if err == nil && status.Leader != "" && status.Leader != status.NodeID {
+		fmt.Fprintf(b.Progress, "%s is a follower, so the results may be those of forwarded unary calls\n", status.NodeID)
+	}
+	return err
 }
 
 func (b *bench) prefix() string { return "bench/" + b.run + "/" }
@@ -222,9 +236,9 @@ func (b *bench) newClient() (*client.Client, error) {
 	return client.New([]string{b.Endpoint}, opts...)
 }
 
-// connect returns b.Connections plaintext gRPC connections, which close when ctx is done.
+// connect returns b.Connections gRPC connections, which close when ctx is done. They default to plaintext.
 func (b *bench) connect(ctx context.Context, address string, opts ...grpc.DialOption) ([]*grpc.ClientConn, error) {
-	opts = append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	opts = append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, opts...)
 	if b.Dial != nil {
 		opts = append(opts, grpc.WithContextDialer(b.Dial))
 	}

@@ -23,7 +23,11 @@ type multiplexClient interface {
 
 // streams opens one raw stream per connection. They close when ctx is done.
 func (b *bench) streams(ctx context.Context) ([]multiplexClient, error) {
-	conns, err := b.connect(ctx, b.Endpoint)
+	opts, err := b.accessOptions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	conns, err := b.connect(ctx, b.Endpoint, opts...)
 	if err != nil {
 		return nil, err
 	}

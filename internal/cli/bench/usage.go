@@ -27,18 +27,22 @@ func (b *bench) forceGC(ctx context.Context) {
 		return
 	}
 	at.Path, at.RawQuery = "/debug/pprof/heap", "gc=1"
-	get(ctx, at.String(), func(response io.Reader) { io.Copy(io.Discard, response) })
+	b.get(ctx, at.String(), func(response io.Reader) { io.Copy(io.Discard, response) })
 }
 
 // get fetches a URL and passes the body to read. It does nothing if the request fails.
-func get(ctx context.Context, address string, read func(io.Reader)) {
+func (b *bench) get(ctx context.Context, address string, read func(io.Reader)) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return
 	}
-	resp, err := http.DefaultClient.Do(req)
+	web := http.DefaultClient
+	if b.tls != nil {
+		web = &http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: b.tls, DisableKeepAlives: true}}
+	}
+	resp, err := web.Do(req)
 	if err != nil {
 		return
 	}
@@ -59,7 +63,7 @@ func heapPerItem(n int, empty, full, settled usage) float64 {
 // serverUsage reads the server's usage. Values that the server does not report stay zero.
 func (b *bench) serverUsage(ctx context.Context) (u usage) {
 	if b.Metrics != "" {
-		get(ctx, b.Metrics, u.read)
+		b.get(ctx, b.Metrics, u.read)
 	}
 	return u
 }

@@ -94,7 +94,7 @@ var allowedImports = map[string][]string{
 	"internal/server/metrics": {"internal/division"},
 	"internal/server/expect":  {"internal/division", "internal/duration", "internal/userfile", "internal/yamlfile", "lease", "lease/machine"},
 	"internal/pki":            {"internal/userfile", "internal/fsync"},
-	"internal/cli/bench":      {"client", "proto/wire", "proto/distlock/v1"},
+	"internal/cli/bench":      {"client", "internal/tlsfiles", "proto/wire", "proto/distlock/v1"},
 	"internal/cli/bulk":       {"client", "proto/reason"},
 	"cmd/distlock": {
 		"cmd/distlock/internal/cmdline", "cmd/distlock/internal/completion", "cmd/distlock/internal/contexts",
