@@ -140,6 +140,12 @@ func showStatus(w io.Writer, s client.Status) {
 	writeMembers(w, s.Members, memberColumns, memberRows(s))
 }
 
+// notMemberError explains a status without members.
+func notMemberError(s client.Status) error {
+	return fmt.Errorf("%s has not joined or formed a cluster yet; its log says what it is waiting for; to see an existing cluster, pass a member to --endpoints",
+		output.Printable(s.NodeID))
+}
+
 // noLeaderError says how many voters respond, and names slow disks.
 func noLeaderError(members []client.Member) error {
 	voters, responding := 0, 0
@@ -180,6 +186,8 @@ func clusterProblem(s client.Status) error {
 		}
 	}
 	switch {
+	case s.Leader == "" && len(s.Members) == 0:
+		return fmt.Errorf("there is no leader: %w", notMemberError(s))
 	case s.Leader == "":
 		return noLeaderError(s.Members)
 	case len(down) > 0:
@@ -203,6 +211,9 @@ the latest sync, or has taken for one in progress.`,
 			s, err := c.Admin().Status(cmd.Context())
 			if err != nil {
 				return err
+			}
+			if len(s.Members) == 0 { // no failure, because the image's health check runs this command
+				fmt.Fprintln(cmd.ErrOrStderr(), "distlock:", notMemberError(s))
 			}
 			rows := memberRows(s)
 			for i, m := range s.Members {

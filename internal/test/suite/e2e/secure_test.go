@@ -231,6 +231,11 @@ func TestOperatorAddsUnauthorizedNode(t *testing.T) {
 	began := time.Now()
 	joins.Spawn()
 	process.WaitFor(t, ctx, func() bool { return strings.Contains(joins.Logs(), "distlock cluster add n2 "+peer) })
+	for command, want := range map[string]int{"members": 0, "status": 1} {
+		if out, code := joins.Try("cluster", command); code != want || !strings.Contains(out, "n2 has not joined or formed a cluster yet") {
+			t.Errorf("cluster %s on the joining server exited with %d, want %d and an explanation:\n%s", command, code, want, out)
+		}
+	}
 	process.WaitFor(t, ctx, func() bool {
 		out, code := s.Try("cluster", "add", "n2", peer, "--token-file", token)
 		return code == 0 || strings.Contains(out, "n2 is")
