@@ -3,9 +3,23 @@
 ARG VERSION=0.0.0-dev
 ARG COMMIT=unknown
 
-FROM golang:1.26 AS build
+FROM golang:1.26 AS source
 WORKDIR /src
 COPY . .
+
+# With --target binary, these two stages build only the binary, for the machine whose `uname -sm` is HOST.
+# The classic builder also runs them for the image, so they do nothing without HOST.
+FROM source AS host
+ARG HOST
+RUN mkdir /out && if [ -n "$HOST" ]; then \
+      set -- $(echo "$HOST" | tr A-Z a-z | sed 's/x86_64/amd64/; s/aarch64/arm64/') && \
+      CGO_ENABLED=0 GOOS=$1 GOARCH=$2 go build -trimpath -gcflags=all=-dwarf=false -o /out/ ./cmd/distlock; \
+    fi
+
+FROM scratch AS binary
+COPY --from=host /out/ /
+
+FROM source AS build
 ARG VERSION
 ARG COMMIT
 # The compiler flags match those of the distlock binary, so that the standard library is compiled once.

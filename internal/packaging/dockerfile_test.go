@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -19,23 +20,35 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// buildDockerfile builds the Dockerfile into $DIR/image.tar without a registry. The stand-in for
+// fakeDocker defines a command docker that builds in $DIR, without a registry. The stand-in for
 // the Go image is almost empty: this machine's /usr, Go toolchain and Go caches are mounted into it.
-const buildDockerfile = `buildah() { command buildah --root "$DIR/storage" --runroot "$DIR/run" --storage-driver vfs "$@"; }
+const fakeDocker = `buildah() { command buildah --root "$DIR/storage" --runroot "$DIR/run" --storage-driver vfs "$@"; }
 mkdir -p "$DIR/base/tmp"
 for name in bin lib lib64; do ln -s usr/$name "$DIR/base/$name"; done
 base=$(buildah from scratch)
 buildah copy $base "$DIR/base" /
 buildah config --env PATH=/goroot/bin:/usr/bin --env GOCACHE=/cache --env GOMODCACHE=/modules --env GOPROXY=off $base
 buildah commit $base "$(grep -o 'golang:[^ ]*' Dockerfile)"
-buildah build --pull=never --isolation chroot --format docker --build-arg VERSION --build-arg COMMIT -t "docker-archive:$DIR/image.tar" \
-	-v /usr:/usr:ro -v "$(go env GOROOT):/goroot:ro" -v "$(go env GOCACHE):/cache" -v "$(go env GOMODCACHE):/modules" .`
+docker() {
+	buildah "$1" --pull=never --isolation chroot --format docker \
+		-v /usr:/usr:ro -v "$(go env GOROOT):/goroot:ro" -v "$(go env GOCACHE):/cache" -v "$(go env GOMODCACHE):/modules" "${@:2}"
+}
+`
+
+// TestDockerfileBuildsTheBinary runs the manual's command for users without Go.
+func TestDockerfileBuildsTheBinary(t *testing.T) {
+	t.Parallel()
+	command := strings.Replace(documented(t, "docs/install.md", "--target binary"), "--output bin", `--output "$DIR/bin"`, 1)
+	build := exec.Command("bash", "-ec", fakeDocker+command+`"$DIR/bin/distlock" version`)
+	build.Env = append(os.Environ(), "DIR="+t.TempDir())
+	contains(t, newMachine(t).run(build), "linux/"+host.arch+")")
+}
 
 // TestDockerfile checks that the Dockerfile builds the image that TestImageRuns runs.
 func TestDockerfile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	build := exec.Command("bash", "-ec", buildDockerfile)
+	build := exec.Command("bash", "-ec", fakeDocker+`docker build --build-arg VERSION --build-arg COMMIT -t "docker-archive:$DIR/image.tar" .`)
 	build.Env = append(os.Environ(), "DIR="+dir, "VERSION="+testVersion, "COMMIT="+built.commit)
 	newMachine(t).run(build) // without a network
 
