@@ -263,7 +263,7 @@ integration: ## run the suites that drive third-party tools, and list those that
 	echo "no suite failed"
 
 .PHONY: package-installs
-package-installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces, and the arm64 binary under QEMU (needs root, buildah, curl, iproute2, lintian, qemu-user-static, rpm, systemd)
+package-installs: $(NFPM_INSTALLED) ## install and run the archive, packages and image in namespaces, and the arm64 binary under QEMU (needs root, buildah, curl, haproxy, iproute2, lintian, nginx-light, qemu-user-static, rpm, systemd)
 	cd internal/packaging && PATH="$(TOOLS):$$PATH" $(GO) test -vet=off -count=1 .
 
 .PHONY: client-installs

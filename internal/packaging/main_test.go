@@ -52,11 +52,11 @@ func buildAll(dir string) error {
 	return run([]string{"archive", "packages", "image"}, testVersion, host.arch, repeated)
 }
 
-// documented returns the shell or YAML block of a page that contains marker, with release URLs
+// documented returns the shell or configuration block of a page that contains marker, with release URLs
 // pointing to /download.
 func documented(t *testing.T, page, marker string) string {
 	t.Helper()
-	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml|crontab)\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
+	for _, block := range regexp.MustCompile("(?s)```(?:sh|yaml|crontab|haproxy|nginx)\n(.*?)```").FindAllStringSubmatch(string(must(os.ReadFile(page))), -1) {
 		if strings.Contains(block[1], marker) {
 			return strings.ReplaceAll(block[1], homepage+"/releases/latest/download", "file:///download")
 		}

@@ -47,6 +47,7 @@ func TestProductionGuide(t *testing.T) {
 	n.healthyLeader()
 
 	n.signIn()
+	n.useProxies()
 	n.changePolicy()
 	n.expectJob()
 	n.scrapeAndBackUp()
