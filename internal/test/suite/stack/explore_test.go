@@ -14,11 +14,14 @@ import (
 
 func TestOverlappingFaults(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	played, failed := 0, 0
+	played, withAnyFaults, failed := 0, 0, 0
 	total, seedsWith := make(tally), make(tally)
 	for seed := range explore.Seeds(t, fixedSeeds) {
 		report, counted := play(t, seed)
 		played++
+		if !staysWithinPromise(seed) {
+			withAnyFaults++
+		}
 		for event, n := range counted {
 			total[event] += n
 			seedsWith[event]++
@@ -35,9 +38,10 @@ func TestOverlappingFaults(t *testing.T) {
 	for _, event := range slices.Sorted(maps.Keys(total)) {
 		t.Logf("%s: %d, in %.1f%% of the seeds", event, total[event], 100*float64(seedsWith[event])/float64(played))
 	}
+	t.Logf("the promise covered %d%% of the %s", 100*total[promisedRenewals]/max(total[delayedRenewals], 1), delayedRenewals)
 	for loss, bound := range lossBounds {
-		if exceedsBound(seedsWith[loss], played, bound) {
-			t.Errorf("%d of %d seeds had %s, want at most %.0f%%", seedsWith[loss], played, loss, 100*bound)
+		if exceedsBound(seedsWith[loss], withAnyFaults, bound) {
+			t.Errorf("%d of %d seeds had %s, want at most %.0f%%", seedsWith[loss], withAnyFaults, loss, 100*bound)
 		}
 	}
 	if failed > 0 {

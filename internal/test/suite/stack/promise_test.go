@@ -19,13 +19,16 @@ type renewal struct {
 
 // isPromised is the promise in "Healthy holders keep their locks" in docs/semantics.md:
 //
-//	With the default TTL, a holder keeps its lock, also under run, as long as the same majority stays
-//	connected to each other and to it, without packet loss, on disks that sync within 0.8 s.
-//	To survive several elections between two renewals, they must sync within 0.1 s.
+//	With the default TTL, a holder keeps its lock while a majority of the members stays healthy,
+//	and no network link loses only some of its packets.
 //
 // If a seed breaks it, fix the product or change the manual. Do not add an exception here.
 func isPromised(t timeline, r renewal) bool {
-	return r.ttl == client.DefaultTTL && hasHealthyMajority(t, r)
+	return r.ttl == client.DefaultTTL && hasHealthyMajority(t, r) && !hasPartialLoss(t.during(r.from, r.to))
+}
+
+func hasPartialLoss(t timeline) bool {
+	return slices.ContainsFunc(t, func(m moment) bool { return m.has("", lossy) })
 }
 
 func hasHealthyMajority(t timeline, r renewal) bool {
@@ -42,6 +45,37 @@ func hasHealthyMajority(t timeline, r renewal) bool {
 	})
 }
 
+// The events whose ratio shows how much of the exploration tests the promise.
+const (
+	delayedRenewals  = "delayed renewals with the default TTL"
+	promisedRenewals = delayedRenewals + " and a promise"
+)
+
+// staysWithinPromise reports whether a seed plays only faults that the promise covers.
+func staysWithinPromise(seed uint64) bool { return seed%4 == 3 }
+
+// playWithinPromise strikes a minority again and again, just as holders with the default TTL renew. It aims at the leader
+// most of the time, and then adds faults that overlap with the failover.
+func (w *world) playWithinPromise() {
+	w.admits, w.snapshotWrite = w.leavesSameMajority, nil
+	outages := []kind{powerCut, killed, stopped, paused, hostStall, hungDisk, partition, partition}
+	for range 8 {
+		w.begin(fault{kind: unevenDisks, syncs: w.unevenSyncs(w.inService()), until: hangs})
+		w.advanceUntil(client.DefaultTTL/3, w.renewing)
+		for range 1 + w.rand.IntN(3) {
+			leader := w.current().leader
+			w.inject(pick(w.rand, outages...), pick(w.rand, leader, leader, leader, pick(w.rand, w.inService()...)))
+			w.advance(between(w.rand, 0, 4*time.Second))
+		}
+		w.advance(between(w.rand, 0, client.DefaultTTL/2))
+		w.healAll()
+		w.advance(client.DefaultTTL/3 + time.Second) // the next round may then spare another majority
+	}
+	if !w.failed() {
+		w.checkRecovery(nil)
+	}
+}
+
 // checkRenewal judges the time since a holder sent its last acknowledged renewal. Call it when the next one is
 // acknowledged, and when the hold ends. lost is the lock's error.
 func (w *world) checkRenewal(u user, lock string, sent time.Duration, lost error) {
@@ -51,9 +85,9 @@ func (w *world) checkRenewal(u user, lock string, sent time.Duration, lost error
 	due, runDeadline := sent+realTime(u.ttl/3, u.rate), sent+realTime(u.ttl*7/12, u.rate)
 	inProgram, underRun := renewal{u.host, u.ttl, sent, w.now()}, renewal{u.host, u.ttl, sent, min(w.now(), runDeadline)}
 	if u.ttl == client.DefaultTTL && w.now() > due+500*time.Millisecond {
-		w.count("delayed renewals with the default TTL")
+		w.count(delayedRenewals)
 		if isPromised(t, underRun) {
-			w.count("delayed renewals with the default TTL and a promise")
+			w.count(promisedRenewals)
 		}
 	}
 	if lost != nil {
@@ -71,13 +105,13 @@ func (w *world) checkLoss(t timeline, r renewal, where string) {
 	switch {
 	case isPromised(t, r):
 		w.failf("BROKEN PROMISE: %s loses its lock %s", r.client, where)
-	case hasHealthyMajority(t, r):
+	case hasHealthyMajority(t, r) && !staysWithinPromise(w.seed):
 		w.count(fmt.Sprintf("losses despite a healthy majority, TTL %v, %s", r.ttl, where))
 	}
 }
 
 // lossBounds has the highest accepted share of seeds with each kind of loss. docs/dev/testing.md has the measured ones.
-// It counts seeds because they are independent, unlike the losses within one.
+// It counts seeds because they are independent, unlike the losses within one. It omits the seeds that stay within the promise.
 var lossBounds = map[string]float64{
 	"losses despite a healthy majority, TTL 5s, in a program":  0.15,
 	"losses despite a healthy majority, TTL 5s, under run":     0.25,
@@ -158,7 +192,8 @@ func TestPromise(t *testing.T) {
 		"the holder cannot reach the majority":  {timeline{at(11*s, down, between(clientCut, "holder", "n2"))}, false},
 		"the majority cannot reach the holder":  {timeline{at(11*s, down, between(clientCut, "n2", "holder"))}, false},
 		"another client is cut off":             {timeline{at(11*s, down, between(clientCut, "rival", "n2"))}, true},
-		"the minority loses packets":            {timeline{at(11*s, between(lossy, "n1", "n2"))}, true},
+		"the minority loses packets":            {timeline{at(11*s, between(lossy, "n1", "n2"))}, false},
+		"the minority lost packets before":      {timeline{at(1*s, between(lossy, "n1", "n2")), at(10 * s)}, true},
 		"the majority loses packets":            {timeline{at(11*s, down, between(lossy, "n2", "n3"))}, false},
 		"the majority loses a snapshot":         {timeline{at(11*s, down, on(lateSnapshot, "n3"))}, false},
 		"a firewall drops the holder's packets": {timeline{at(11*s, on(forgotten, "holder"))}, false},

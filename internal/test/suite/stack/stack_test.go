@@ -109,7 +109,6 @@ func newWorld(t *testing.T, seed uint64) *world {
 	return w
 }
 
-// run alternates between faults and recoveries, which may be partial except for the last.
 func (w *world) run() {
 	w.logSize = pick(w.rand, logSize{}, shortLog, tinyLog, tinyLog)
 	w.chooseFaults()
@@ -124,23 +123,13 @@ func (w *world) run() {
 	w.startCluster(pick(w.rand, sizes...))
 	w.startWorkload()
 	w.advance(between(w.rand, time.Second, 4*time.Second))
-	// After a failure, the remaining steps are skipped, so that the report shows the state that failed.
-	happens := func(chance float64) bool { return w.rand.Float64() < chance && !w.failed() }
-	for _, fullRecovery := range []float64{0.5, 0.5, 1} {
-		w.injectFaults(between(w.rand, 5*time.Second, 30*time.Second))
-		if happens(0.5) && len(w.current().faults) > 0 {
-			w.leaveBareMajority()
-		}
-		if happens(0.67) {
-			w.checkRecovery(w.healMajority())
-		}
-		if happens(fullRecovery) {
-			w.healAll()
-			w.checkRecovery(nil)
-		}
+	if staysWithinPromise(w.seed) {
+		w.playWithinPromise()
+	} else {
+		w.playAnyFaults()
 	}
 	w.checkDivision()
-	if happens(0.33) {
+	if w.happens(0.33) {
 		w.checkCrashLoop()
 	}
 	w.cancel()
@@ -148,6 +137,26 @@ func (w *world) run() {
 	w.checkOrphans()
 	w.checkHistory()
 }
+
+// playAnyFaults alternates between faults and recoveries, which may be partial except for the last.
+func (w *world) playAnyFaults() {
+	for _, fullRecovery := range []float64{0.5, 0.5, 1} {
+		w.injectFaults(between(w.rand, 5*time.Second, 30*time.Second))
+		if w.happens(0.5) && len(w.current().faults) > 0 {
+			w.leaveBareMajority()
+		}
+		if w.happens(0.67) {
+			w.checkRecovery(w.healMajority())
+		}
+		if w.happens(fullRecovery) {
+			w.healAll()
+			w.checkRecovery(nil)
+		}
+	}
+}
+
+// happens is always false after a failure, so that the report shows the state that failed.
+func (w *world) happens(chance float64) bool { return w.rand.Float64() < chance && !w.failed() }
 
 // clockRate returns the rate of a new host's clock.
 func (w *world) clockRate() float64 {

@@ -26,7 +26,12 @@ import (
 var ttls = []time.Duration{5 * time.Second, 10 * time.Second, client.DefaultTTL}
 
 // holderTTLs has an entry for each client that keeps a lock for as long as it can.
-var holderTTLs = []time.Duration{ttls[0], ttls[1], client.DefaultTTL, client.DefaultTTL, client.DefaultTTL}
+func holderTTLs(seed uint64) []time.Duration {
+	if staysWithinPromise(seed) {
+		return slices.Repeat([]time.Duration{client.DefaultTTL}, 10)
+	}
+	return []time.Duration{ttls[0], ttls[1], client.DefaultTTL, client.DefaultTTL, client.DefaultTTL}
+}
 
 // workload is the part of the world that runs the clients.
 type workload struct {
@@ -134,7 +139,7 @@ func (w *world) startWorkload() {
 	w.operator = w.connect("operator", w.members[0]).Client
 	rival, script := newUser("rival"), newUser("script")
 	rival.ttl, script.ttl = pick(w.rand, ttls...), 10*time.Second
-	for i, ttl := range holderTTLs {
+	for i, ttl := range holderTTLs(w.seed) {
 		holder := newUser(fmt.Sprint("holder", i+1))
 		holder.ttl = ttl
 		// The holders begin at different times, so that each fault soon meets a renewal.
