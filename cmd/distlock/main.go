@@ -91,10 +91,10 @@ func rootCommand() *cobra.Command {
 
 Without a command, it runs the server. This is the same as 'distlock serve' and
 takes the same flags; see 'distlock serve --help'.`
-	root.Example = `  distlock                                run the server on [::]:50051
-  distlock demo                           see fencing and failover in action
-  distlock run nightly -- ./backup.sh     run a command while holding a lock
-  distlock lock ls                        list locks, holders and waiters`
+	root.Example = `  distlock                              # run the server on [::]:50051
+  distlock demo                         # see fencing and failover in action
+  distlock run nightly -- ./backup.sh   # run a command while holding a lock
+  distlock lock ls                      # list locks, holders and waiters`
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.CompletionOptions.DisableDefaultCmd = true
 	cmdline.SetHelpLayout(root)

@@ -173,7 +173,7 @@ func tokenRevokeCommand() *cobra.Command {
 		Long: `Remove a name's tokens from a token file. They keep working until the server
 reloads the file.`,
 		Example: `  distlock token revoke ci --tokens tokens
-  distlock token revoke ci --tokens tokens --old     after a rotation`,
+  distlock token revoke ci --tokens tokens --old   # after a rotation`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := auth.RevokeToken(path, args[0], old)
 			if err != nil {

@@ -51,7 +51,7 @@ func workersCommand() *cobra.Command {
 and count the items that have no owner or keep failing. A lease that is not a
 member belongs to a worker that is leaving, or has borrowed an item.`,
 		Example: `  distlock workers outbox
-  distlock lock ls outbox/items/        shows who has each item`,
+  distlock lock ls outbox/items/      # shows who has each item`,
 		RunE: r.run(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			prefix := ""
 			if len(args) > 0 {
