@@ -125,3 +125,38 @@ func (s etcdSession) close(context.Context) {
 	s.Close()
 	s.Client().Close()
 }
+
+// etcdTransaction is etcd's fastest lock: one transaction that creates a key unless it exists. It cannot wait for a busy lock.
+type etcdTransaction struct{ etcd }
+
+func (e etcdTransaction) check() (string, string, error) {
+	_, _, err := e.etcd.check()
+	return "etcd, bare transaction", "", err
+}
+
+func (e etcdTransaction) connect(ctx context.Context, addresses []string, ttl time.Duration) (session, error) {
+	s, err := e.etcd.connect(ctx, addresses, ttl)
+	if err != nil {
+		return nil, err
+	}
+	return transactionSession{s.(etcdSession)}, nil
+}
+
+type transactionSession struct{ etcdSession }
+
+func (s transactionSession) acquire(ctx context.Context, name string) (func() error, error) {
+	createdAt := func(revision int64) clientv3.Txn {
+		return s.Client().Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(name), "=", revision))
+	}
+	created, err := createdAt(0).Then(clientv3.OpPut(name, "", clientv3.WithLease(s.Lease()))).Commit()
+	if err != nil {
+		return nil, err
+	}
+	if !created.Succeeded {
+		return nil, fmt.Errorf("lock %s is busy", name)
+	}
+	return func() error {
+		_, err := createdAt(created.Header.Revision).Then(clientv3.OpDelete(name)).Commit()
+		return err
+	}, nil
+}

@@ -17,7 +17,7 @@ type clusterReport struct {
 // row is one measurement of all systems.
 type row struct {
 	Title   string     `json:"title"`
-	Samples [][]sample `json:"samples"` // by system, then by round
+	Samples [][]sample `json:"samples"` // by system, then by round; empty for a system that was not measured
 
 	kind     string // its name in -measure
 	workload workload
@@ -56,6 +56,9 @@ func (c clusterReport) table() string {
 	fmt.Fprintf(&out, "%s:\n\n| | | per second | vs. %s | p50 | p99 |\n|---|---|---|---|---|---|\n", c.About, c.Systems[0])
 	for _, r := range c.Rows {
 		for i, name := range c.Systems {
+			if len(r.Samples[i]) == 0 {
+				continue
+			}
 			m, title, ratio := r.medians(i), r.Title, ""
 			if i > 0 {
 				title, ratio = "", fmt.Sprintf("%.2fx", m.PerSecond/r.medians(0).PerSecond)
@@ -83,6 +86,9 @@ func (c clusterReport) figure() figure {
 			g.title += " (shorter is better)"
 		}
 		for i, name := range c.Systems {
+			if len(r.Samples[i]) == 0 {
+				continue
+			}
 			m := r.medians(i)
 			b := rateBar(name, m.PerSecond, m.P99.Microseconds())
 			if r.isFailover() {

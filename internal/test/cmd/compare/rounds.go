@@ -14,6 +14,9 @@ import (
 // measureClusters runs the cluster comparison.
 func measureClusters(ctx context.Context, o *options) (clusterReport, error) {
 	systems := o.selectedSystems()
+	if slices.Contains(o.systems, "etcd") {
+		systems = append(systems, etcdTransaction{})
+	}
 	names, versions, err := checkSystems(systems)
 	if err != nil {
 		return clusterReport{}, err
@@ -115,11 +118,23 @@ func (o *options) warmUp(ctx context.Context, c *cluster) error {
 		d *= 15 // for the just-in-time compiler
 	}
 	for _, w := range []workload{{64, 8, false}, {8, 8, true}} {
+		if !canMeasure(c, row{workload: w}) {
+			continue
+		}
 		if _, err := w.measure(ctx, c, o.follower, d); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// canMeasure is false for the rows in which a bare transaction would have to wait, or would repeat etcd's result.
+func canMeasure(c *cluster, r row) bool {
+	if _, isBare := c.system.(etcdTransaction); !isBare {
+		return true
+	}
+	isContended := r.workload.sameName && r.workload.workers > 1
+	return !isContended && !r.isFailover()
 }
 
 // alternate measures one row on every cluster in turn. Each round starts with a different cluster.
@@ -128,6 +143,9 @@ func (o *options) alternate(ctx context.Context, r row, clusters []*cluster) ([]
 	for round := range o.rounds {
 		for turn := range clusters {
 			i := (round + turn) % len(clusters)
+			if !canMeasure(clusters[i], r) {
+				continue
+			}
 			s, err := o.measureOnce(ctx, r, clusters[i])
 			if err != nil {
 				return nil, fmt.Errorf("%s: %s: %w", clusters[i].name, r.Title, err)
