@@ -14,21 +14,24 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// BenchmarkEndLargeLease ends one lease with very many locks on three members, and reports how long that delays
-// another client's grants. No holder with a TTL of 5 s may lose its lock. Run it with -benchtime 1x.
+// totalLocks is how many locks each case of BenchmarkEndLargeLease frees. A case with a smaller lease is repeated,
+// because the longest of many samples exceeds the longest of a few.
+const totalLocks = 500_000
+
+// BenchmarkEndLargeLease ends a lease with very many locks on three members, and reports how long that delays
+// another client. No holder with a TTL of 5 s may lose its lock. Run it with -benchtime 1x.
 func BenchmarkEndLargeLease(b *testing.B) {
-	for _, locks := range []int{50_000, 500_000} {
+	for _, locks := range []int{totalLocks / 10, totalLocks} {
 		for _, how := range []string{"revocation", "expiry"} {
-			b.Run(fmt.Sprint(how, "/", locks), func(b *testing.B) { endLargeLease(b, locks, how == "revocation") })
+			b.Run(fmt.Sprint(how, "/", locks), func(b *testing.B) { endLargeLeases(b, locks, how == "revocation") })
 		}
 	}
 }
 
-func endLargeLease(b *testing.B, locks int, revokes bool) {
+func endLargeLeases(b *testing.B, locks int, revokes bool) {
 	g := process.NewGroup(b, nil, "--election-timeout", "200ms").Start()
 	g.AwaitVoters(g.Members[0], 3)
 	ctx, c := b.Context(), process.UntimedClient(b, g.Endpoints()...)
-	id, stopRenewing := fillLease(b, c, pb.NewLockServiceClient(g.Leader().Connection()), locks)
 	var holders []*client.Lock
 	for i := range 10 {
 		lock, err := process.UntimedClient(b, g.Endpoints()...).Acquire(ctx, fmt.Sprint("other/", i), client.TTL(5*time.Second))
@@ -37,17 +40,19 @@ func endLargeLease(b *testing.B, locks int, revokes bool) {
 		}
 		holders = append(holders, lock)
 	}
-	stopRenewing()
-	var revocation sync.WaitGroup
-	if revokes {
-		revocation.Go(func() {
-			if err := c.Admin().Revoke(ctx, id, ""); err != nil {
-				b.Error(err)
+	var longest, took time.Duration
+	for range totalLocks / locks {
+		id, stopRenewing := fillLease(b, c, pb.NewLockServiceClient(g.Leader().Connection()), locks)
+		stopRenewing()
+		longest = max(longest, longestCallDuring(b, c, func() {
+			if revokes {
+				if err := c.Admin().Revoke(ctx, id, ""); err != nil {
+					b.Fatal(err)
+				}
 			}
-		})
+			took = awaitFreed(b, c, locks, len(holders)+1)
+		}))
 	}
-	longest, took := probeWhileFreeing(b, c, locks, len(holders))
-	revocation.Wait()
 	for _, lock := range holders {
 		if err := lock.Err(); err != nil {
 			b.Error(err)
@@ -58,14 +63,14 @@ func endLargeLease(b *testing.B, locks int, revokes bool) {
 		b.Fatal(err)
 	}
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(float64(longest.Milliseconds()), "longest-grant-ms")
+	b.ReportMetric(float64(longest.Milliseconds()), "longest-call-ms")
 	b.ReportMetric(took.Seconds(), "freed-in-s")
 	b.ReportMetric(float64(s.History.Gaps), "history-gaps")
 }
 
 // fillLease creates a lease with the given number of locks, and renews it until stop is called.
 func fillLease(b *testing.B, c *client.Client, leader pb.LockServiceClient, locks int) (id uint64, stop func()) {
-	id, err := c.Admin().Grant(b.Context(), 10*time.Second)
+	id, err := c.Admin().Grant(b.Context(), 5*time.Second)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -94,28 +99,43 @@ func fillLease(b *testing.B, c *client.Client, leader pb.LockServiceClient, lock
 	}
 }
 
-// probeWhileFreeing acquires a lock again and again until only the others remain. It returns the longest
-// acquisition, and the time since the first lock of the large lease was freed.
-func probeWhileFreeing(b *testing.B, c *client.Client, locks, others int) (longest, took time.Duration) {
-	for began := time.Now(); !b.Failed(); time.Sleep(5 * time.Millisecond) {
-		asked := time.Now()
-		lock, err := c.Acquire(b.Context(), "probe")
-		if err != nil {
-			b.Fatal(err)
+// longestCallDuring acquires and releases a lock again and again while fn runs, and returns the duration of the longest call.
+func longestCallDuring(b *testing.B, c *client.Client, fn func()) (longest time.Duration) {
+	running, stop := context.WithCancel(b.Context())
+	var probe sync.WaitGroup
+	b.Cleanup(probe.Wait) // fn may fail
+	probe.Go(func() {
+		for ; running.Err() == nil; time.Sleep(5 * time.Millisecond) {
+			asked := time.Now()
+			lock, err := c.Acquire(b.Context(), "probe")
+			granted := time.Now()
+			if err == nil {
+				err = lock.Release(b.Context())
+			}
+			if err != nil {
+				b.Error(err)
+				return
+			}
+			longest = max(longest, granted.Sub(asked), time.Since(granted))
 		}
-		longest = max(longest, time.Since(asked))
-		if err := lock.Release(b.Context()); err != nil {
-			b.Fatal(err)
-		}
+	})
+	fn()
+	stop()
+	probe.Wait()
+	return longest
+}
+
+// awaitFreed waits until only the other locks remain, and returns the time since it last saw all locks of the large lease.
+func awaitFreed(b *testing.B, c *client.Client, locks, others int) time.Duration {
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		s, err := c.Admin().Status(b.Context())
 		switch {
 		case err != nil:
 			b.Fatal(err)
-		case s.Locks >= int64(locks+others):
+		case s.Locks >= int64(locks):
 			began = time.Now()
 		case s.Locks <= int64(others):
-			return longest, time.Since(began)
+			return time.Since(began)
 		}
 	}
-	return longest, 0
 }
