@@ -32,6 +32,9 @@ func TestOperationsHaveExamples(t *testing.T) {
 			`(?m)^    (?:public|default) (?:.*void (\w+)\(|.* (\w+)\(.*InterruptedException)`, nil},
 	} {
 		var examples string
+		if c.language == "go" {
+			examples = read(t, "client", "example_test.go") // the page links to it
+		}
 		for _, page := range c.pages {
 			examples += strings.Join(regexp.MustCompile("(?s)```"+c.language+".*?```").FindAllString(read(t, "docs", page), -1), "")
 		}
