@@ -9,6 +9,7 @@ updates:
       go: {patterns: ["*"]} # one pull request, because most modules build against the main one
     ignore:
       - dependency-name: github.com/hashicorp/raft # the replica relies on the internals of 1.7.3; see docs/dev/decisions.md
+      - dependency-name: github.com/hashicorp/go-metrics # raft and raft-wal import its package compat, which 0.7.0 lacks
 
   - package-ecosystem: npm
     directories: ["/client/typescript", "/docs/examples/*", "/internal/test/**/orms/testdata/tools"]
