@@ -7,6 +7,10 @@ import { once } from "node:events";
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 
+const INSTALL_ADVICE =
+  "add distlock to PATH, or set DISTLOCK_BINARY. To build it with Docker, " +
+  "see https://github.com/distlock/distlock/blob/main/docs/install.md#build-the-binary-with-docker";
+
 export interface TestServer extends AsyncDisposable {
   /** The HTTP address, for `new Distlock`. */
   url: string;
@@ -25,9 +29,10 @@ export async function startServer(...flags: string[]): Promise<TestServer> {
   // The variables for a developer's own cluster must not configure this server.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DISTLOCK_")));
   const args = ["serve", "--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "127.0.0.1:0", ...flags];
+  args.push("--log-level=info"); // a higher level would hide the line with the addresses
   const child = spawn(binary, args, { env, stdio: ["ignore", "ignore", "pipe"] });
   await once(child, "spawn").catch((cause: Error) => {
-    throw new Error(`cannot run ${binary} (${cause.message}); install distlock, or set DISTLOCK_BINARY`, { cause });
+    throw new Error(`cannot run ${binary} (${cause.message}); ${INSTALL_ADVICE}`, { cause });
   });
   const kill = (): void => void child.kill("SIGKILL");
   process.once("exit", kill);

@@ -29,6 +29,18 @@ test("a test server reports why it failed, and does not keep its process alive",
   await run(process.execPath, ["-e", 'require("@distlock/client/testing").startServer()'], { cwd: packageDir });
 });
 
+test("a test server starts with any log settings", async (t) => {
+  setVariables({ LOG_FORMAT: "json", LOG_LEVEL: "error" });
+  await using server = await startServer("--log-format=json", "--log-level=error");
+  assert.deepEqual((await connect(t, server.url).get("a")).holders, []);
+});
+
+test("a test server without a binary says how to get one", async () => {
+  const env = { ...process.env, DISTLOCK_BINARY: "no-such-distlock" };
+  const starting = run(process.execPath, ["-e", 'require("@distlock/client/testing").startServer()'], { cwd: packageDir, env });
+  await assert.rejects(starting, /cannot run no-such-distlock .*DISTLOCK_BINARY.*install\.md#build-the-binary-with-docker/);
+});
+
 test("the variables become URLs and options", async () => {
   const [bundle] = buildSync({ absWorkingDir: packageDir, entryPoints: ["src/environment.ts"], bundle: true, platform: "node", format: "esm", write: false })
     .outputFiles;

@@ -7,31 +7,46 @@ import contextlib
 import os
 import re
 import subprocess
-from typing import Iterator
+from typing import Iterable, Iterator
 
 import pytest
+
+_INSTALL_ADVICE = (
+    "add distlock to PATH, or set DISTLOCK_BINARY. To build it with Docker, "
+    "see https://github.com/distlock/distlock/blob/main/docs/install.md#build-the-binary-with-docker"
+)
 
 
 @contextlib.contextmanager
 def serve(*flags: str) -> Iterator[str]:
-    """Runs an in-memory server with the given extra flags, and yields its endpoint."""
+    """Runs an in-memory server with the given extra flags, and yields its endpoint. The server ignores DISTLOCK_* variables."""
     binary = os.environ.get("DISTLOCK_BINARY") or "distlock"
     command = [binary, "--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "none", *flags]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server:
+    command.append("--log-level=info")  # a higher level would hide the line with the address
+    # The variables for a developer's own cluster must not configure this server.
+    env = {name: value for name, value in os.environ.items() if not name.startswith("DISTLOCK_")}
+    try:
+        server = subprocess.Popen(command, env=env, stderr=subprocess.PIPE, encoding="utf-8", errors="replace")
+    except OSError as e:
+        raise type(e)(e.errno, f"cannot run {binary!r} ({e.strerror}); {_INSTALL_ADVICE}") from None
+    with server:
         assert server.stderr is not None
-        output = ""
-        for line in server.stderr:
-            output += line
-            address = re.search(r'distlock serves .*"address": "([^"]+)"', line)
-            if address:
-                break
-        else:
-            raise RuntimeError(f"{binary} failed to start: {output}")
         try:
-            yield address.group(1)
+            yield _read_endpoint(binary, server.stderr)
         finally:
             server.terminate()
             server.stderr.read()
+
+
+def _read_endpoint(binary: str, log: Iterable[str]) -> str:
+    """Reads a server's log, in either format, up to the line that has its address."""
+    output = ""
+    for line in log:
+        output += line
+        address = re.search(r'distlock serves.*"address": ?"([^"]+)"', line)
+        if address:
+            return address.group(1)
+    raise RuntimeError(f"{binary} failed to start: {output}")
 
 
 @pytest.fixture(scope="session")
