@@ -94,6 +94,20 @@ test("elect replaces a holder only in its first campaign", async (t) => {
   assert.deepEqual(terms, ["blue", undefined]);
 });
 
+test("a function that releases its own lock runs once, and keeps its result or error", async (t) => {
+  const client = as(t, "blue");
+  for (const scope of ["elect", "using"] as const) {
+    for (const release of ["release", Symbol.asyncDispose] as const) {
+      const runOnce = (end: () => Promise<string>): Promise<string> => {
+        let calls = 0;
+        return client[scope]("released", {}, async (_, lock) => (++calls > 1 ? "called again" : end().finally(() => lock[release]())));
+      };
+      assert.equal(await runOnce(() => Promise.resolve("done")), "done");
+      await assert.rejects(runOnce(() => Promise.reject(new Error("the database is down"))), /the database is down/);
+    }
+  }
+});
+
 test("a replacement that may not recall fails, and leaves the queue", async (t) => {
   const dir = tempDir();
   const [policy, tokens, tokenFile] = ["policy.yaml", "tokens", "ci.token"].map((name) => join(dir, name));
