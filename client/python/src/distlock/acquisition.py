@@ -11,6 +11,7 @@ import asyncio
 from typing import Any, Callable, Generic, List, Optional, Tuple, TypeVar
 
 from .attempts import Attempts
+from .callbacks import start_runners
 from .calls import MIN_FAST_PATH_LIMIT, Call
 from .clock import now
 from .core import Core
@@ -72,6 +73,7 @@ class Acquisition(Generic[HoldT]):
         if job.cancelled:
             return
         self._core.own()
+        start_runners(has_callbacks=bool(self._wanted.on_lost or self._wanted.on_recall))
         attempts = Attempts(self._core, self._wanted, self._lease)
         is_short = min(attempts.ttl, attempts.deadline - attempts.sent) < MIN_FAST_PATH_LIMIT
         is_ended = self._lease and self._lease.settle(attempts.sent)

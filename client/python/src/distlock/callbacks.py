@@ -3,52 +3,69 @@ every renewal and deadline in the process.
 """
 
 import asyncio
+import contextlib
 import inspect
 import logging
-import os
 import queue
 import threading
 from typing import Any, Awaitable, Callable, Optional
 
+from .errors import DistlockError
+from .forks import on_fork
 from .thread import every, is_background
 
 STUCK_AFTER = 10.0  # the seconds for which the user's code may hold the client up before it warns
 
 
 class Runner:
-    """Calls functions in order, in a thread that starts on first use. Only the background thread adds them."""
+    """Calls functions in order, in its own thread. Only the background thread starts it and adds functions."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._pid = 0  # of the process that has the thread
-        self._queue: "queue.SimpleQueue[Callable[[], object]]"
+        self._reset()
+        on_fork(self._reset)
+
+    def _reset(self) -> None:
+        self._is_running = False
+        self._queue: "Optional[queue.Queue[Callable[[], object]]]" = None  # created late, because gevent may yet patch its locks
+
+    def start(self) -> bool:
+        """Starts the thread if necessary, and reports whether it runs."""
+        if not self._is_running:
+            self._queue = self._queue or queue.Queue()
+            with contextlib.suppress(RuntimeError):  # the program is exiting, or has too many threads
+                threading.Thread(target=_call_all, args=(self._queue,), name=self._name, daemon=True).start()
+                self._is_running = True
+        return self._is_running
 
     def add(self, function: Callable[[], object]) -> None:
-        """Queues a function."""
-        if self._pid != os.getpid():
-            self._queue = queue.SimpleQueue()
-            try:
-                threading.Thread(target=self._run, name=self._name, daemon=True).start()
-            except RuntimeError:  # the program is exiting, or has too many threads
-                _call(function)
-                return
-            self._pid = os.getpid()
+        """Queues a function. If the thread cannot start, the function waits for a later start."""
+        self.start()
+        assert self._queue
         self._queue.put(function)
 
     def flush(self, timeout: float) -> None:
         """Waits for the functions that are already queued. Any other thread may call it."""
-        if self._pid == os.getpid():
+        if self._is_running and self._queue:
             done = threading.Event()
             self._queue.put(done.set)
             done.wait(timeout)
 
-    def _run(self) -> None:
-        while True:
-            _call(self._queue.get())
-
 
 _callbacks = Runner("distlock-callbacks")
 _logs = Runner("distlock-logs")  # separate, so that a blocked log handler cannot delay on_lost
+
+
+def start_runners(has_callbacks: bool) -> None:
+    """Starts the threads before any work begins, because the process may be at its thread limit when that work must stop."""
+    if not _callbacks.start() and has_callbacks:
+        raise DistlockError("cannot start the thread for callbacks; raise the process's thread limit, or use fewer threads")
+    _logs.start()
+
+
+def _call_all(functions: "queue.Queue[Callable[[], object]]") -> None:
+    while True:
+        _call(functions.get())
 
 
 def _call(function: Callable[[], object]) -> None:

@@ -68,7 +68,10 @@ def in_threads(work: Callable[[str, Any, threading.Event], object]) -> Start:
             except RuntimeError as e:  # the program is exiting, or has too many threads
                 finish(e)
 
-        _starter.add(begin)
+        if _starter.start():
+            _starter.add(begin)
+        else:
+            begin()  # reports the failure
         return stop.set
 
     return start

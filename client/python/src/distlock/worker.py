@@ -11,7 +11,7 @@ from typing import Any, Callable, Dict, List, NamedTuple, Optional, Set
 
 from .acquisition import Acquisition
 from .backoff import jitter
-from .callbacks import notify
+from .callbacks import notify, start_runners
 from .clock import monotonic
 from .core import PAGE, Core
 from .division import ItemList, Planner, View, item_lock, member_lock
@@ -73,6 +73,7 @@ class Worker:
 
     async def begin(self) -> None:
         """Starts the worker."""
+        start_runners(has_callbacks=True)
         self._changed, self._membership_changed, self.try_slots = asyncio.Event(), asyncio.Event(), asyncio.Semaphore(MAX_TRIES)
         self._main = spawn(self.tasks, self._run())
 
