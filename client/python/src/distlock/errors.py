@@ -5,6 +5,7 @@ import enum
 import os
 import re
 import ssl
+import sys
 from typing import Any, Dict, Mapping, Optional, Tuple, Type
 
 from .proto import details_pb2, stream_pb2, v1_pb2 as pb
@@ -241,8 +242,18 @@ def failed_dial(error: Exception) -> TransientError:
         mismatch = "TLS: the server rejected the client certificate; use an unexpired client certificate signed by the server's --tls-client-ca"
     else:
         number = None if isinstance(error, ssl.SSLError) else getattr(error, "errno", None)
-        return TransientError(f"failed to connect: {os.strerror(number) if number else str(error) or 'the server closed the connection'}")
+        return TransientError(f"failed to connect: {_describe_errno(number) if number else str(error) or 'the server closed the connection'}")
     return TransientError(mismatch, permanent=True)
+
+
+def _describe_errno(number: int) -> str:
+    """Returns the system's text for an error number. os.strerror lacks those of Windows sockets."""
+    first_winsock_error = 10000
+    if sys.platform == "win32" and number >= first_winsock_error:
+        import ctypes
+
+        return ctypes.FormatError(number).rstrip(".")
+    return os.strerror(number)
 
 
 def from_status(code: int, message: str, details: bytes = b"") -> DistlockError:

@@ -15,6 +15,7 @@ from .forks import check_fork, on_fork
 T = TypeVar("T")
 
 WAKEUP_TIMEOUT = 0.05  # seconds; see _Mailbox.post_and_wait
+SIGNAL_POLL = 0.1 if sys.platform == "win32" else -1  # seconds, or never; on Windows, Ctrl-C does not interrupt a wait for a threading.Lock
 
 _lock = threading.RLock()  # reentrant, because a signal handler may use a client during loop()
 _loop: Optional[asyncio.AbstractEventLoop] = None
@@ -110,7 +111,8 @@ class _Mailbox:
             return
         elif self._posted:  # a signal handler may have interrupted that thread
             self._wake()
-        done.acquire()
+        while not done.acquire(timeout=SIGNAL_POLL):
+            pass
 
     def _wake(self) -> None:
         batch = self._batch
