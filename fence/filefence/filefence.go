@@ -53,7 +53,7 @@
 // Stale writes are still rejected, but the holders of two such locks overwrite and reject each
 // other, and Reset affects both. Names that differ outside ASCII never share a file.
 //
-// The package supports Linux, macOS and the BSDs. On other systems all methods return
+// The package supports Linux, macOS and the BSDs. On other systems New returns an error that wraps
 // errors.ErrUnsupported.
 package filefence
 
@@ -68,6 +68,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 
@@ -119,9 +120,15 @@ type Guard struct {
 
 var _ fence.Guard[Content] = (*Guard)(nil)
 
+// supported is flock.Supported, except in tests.
+var supported = flock.Supported
+
 // New returns a guard for the entries of the directory root, which must exist. A relative
 // root is resolved once, by New. Call Check next.
 func New(root string) (*Guard, error) {
+	if !supported {
+		return nil, fmt.Errorf("filefence: %w: %s lacks flock; use Linux, macOS or a BSD, or another guard", errors.ErrUnsupported, runtime.GOOS)
+	}
 	root, err := filepath.Abs(root)
 	if err != nil {
 		return nil, fmt.Errorf("filefence: %w", err)
