@@ -1,9 +1,11 @@
 package main
 
 import (
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -12,6 +14,9 @@ import (
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/internal/cli/demo"
 )
+
+// demoSupported is a variable for tests.
+var demoSupported = runtime.GOOS != "windows"
 
 func demoCommand() *cobra.Command {
 	var once bool
@@ -26,12 +31,17 @@ Ctrl-C stops it and deletes its data.`,
 		Example: `  distlock demo
   distlock demo --once`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !demoSupported {
+				err := errors.New("the demo needs durable servers, which do not run on Windows; run it in WSL or Docker")
+				return &cmdline.ExitError{Code: cmdline.ExitFailed, Err: err}
+			}
 			// Delete the data even if the terminal or the output's reader goes away.
 			ctx, hungUp := cmdline.CancelOnSignal(cmd.Context(), syscall.SIGHUP)
 			cmdline.CatchSIGPIPE()
 			err := demo.Run(ctx, demo.Config{
 				Out: cmd.OutOrStdout(), Once: once, Command: ownCommand(), Version: versionString(),
-				Listen: net.Listen, Dial: (&net.Dialer{}).DialContext,
+				ImageVolume: imageVolume(),
+				Listen:      net.Listen, Dial: (&net.Dialer{}).DialContext,
 			})
 			if err != nil {
 				return cmdline.ExitBySignal(hungUp(), &cmdline.ExitError{Code: cmdline.ExitFailed, Err: err})
@@ -41,6 +51,14 @@ Ctrl-C stops it and deletes its data.`,
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "exit after the story; the exit code is 1 if a step failed")
 	return cmd
+}
+
+// imageVolume returns the data volume if this program runs in the container image, and otherwise "".
+func imageVolume() string {
+	if _, err := os.Stat("/bin/sh"); err == nil {
+		return ""
+	}
+	return os.Getenv("DISTLOCK_DATA_DIR")
 }
 
 // ownCommand returns what the user types to run this program.

@@ -26,15 +26,51 @@ type Config struct {
 	Command string // how the user runs distlock, for the suggested commands
 	Version string
 
+	// ImageVolume is set only in the container image, which has neither /tmp nor a shell. It is
+	// writable even in a read-only container.
+	ImageVolume string
+
 	// Listen and Dial are the network of the servers and the clients.
 	Listen func(network, address string) (net.Listener, error)
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
+// The advice follows the story. Its arguments are the console's address, the endpoints, the
+// command and two lock names.
+const (
+	shellAdvice = `
+The cluster now runs a queue, a semaphore, an election and a chain of waiters.
+Open the console at http://%[1]s, or try these in another terminal:
+
+  export DISTLOCK_ENDPOINTS=%[2]s
+  %[3]s lock ls
+  %[3]s expectations
+  %[3]s lock history %[4]s
+  %[3]s run %[5]s -- printenv DISTLOCK_TOKEN
+
+Press Ctrl-C to stop the cluster and delete its data. Then unset DISTLOCK_ENDPOINTS.
+`
+	imageAdvice = `
+The cluster now runs a queue, a semaphore, an election and a chain of waiters.
+Try these in another terminal, with the CONTAINER that "docker ps" shows:
+
+  demo() { docker exec -e DISTLOCK_ENDPOINTS=%[2]s CONTAINER distlock "$@"; }
+  demo lock ls
+  demo expectations
+  demo lock history %[4]s
+
+If the container runs with --network host, the console is at http://%[1]s.
+Press Ctrl-C to stop the cluster and delete its data.
+`
+)
+
 // Run plays the story and, unless cfg.Once is set, keeps the cluster busy until ctx is canceled.
 // It fails if a step of the story does not go as described. It leaves no files behind.
 func Run(ctx context.Context, cfg Config) (err error) {
 	dir, err := os.MkdirTemp("", "distlock-demo-")
+	if err != nil && cfg.ImageVolume != "" {
+		dir, err = os.MkdirTemp(cfg.ImageVolume, "distlock-demo-")
+	}
 	if err != nil {
 		return fmt.Errorf("cannot create the demo's directory; set TMPDIR to a writable one: %w", err)
 	}
@@ -52,18 +88,11 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	defer workload.stop()
-	_, err = fmt.Fprintf(cfg.Out, `
-The cluster now runs a queue, a semaphore, an election and a chain of waiters.
-Open the console at http://%[1]s, or try these in another terminal:
-
-  export DISTLOCK_ENDPOINTS=%[2]s
-  %[3]s lock ls
-  %[3]s expectations
-  %[3]s lock history %[4]s
-  %[3]s run %[5]s -- printenv DISTLOCK_TOKEN
-
-Press Ctrl-C to stop the cluster and delete its data. Then unset DISTLOCK_ENDPOINTS.
-`, c.members["n1"].cfg.HTTPAddress, strings.Join(c.endpoints, ","), cfg.Command, storyLock, queueLock)
+	advice := shellAdvice
+	if cfg.ImageVolume != "" {
+		advice = imageAdvice
+	}
+	_, err = fmt.Fprintf(cfg.Out, advice, c.members["n1"].cfg.HTTPAddress, strings.Join(c.endpoints, ","), cfg.Command, storyLock, queueLock)
 	if err != nil {
 		return err
 	}

@@ -129,6 +129,29 @@ func TestPortsAreClosedIfStartFails(t *testing.T) {
 	}
 }
 
+func TestImageWithoutTemporaryDirectory(t *testing.T) {
+	var cancel context.CancelFunc
+	var advice string
+	cfg := newConfig(t, func(text string) {
+		if strings.Contains(text, "Ctrl-C") {
+			advice = text
+			cancel()
+		}
+	})
+	cfg.ImageVolume = os.TempDir()
+	t.Setenv("TMPDIR", cfg.ImageVolume+"/missing")
+	synctest.Test(t, func(t *testing.T) {
+		var ctx context.Context
+		ctx, cancel = context.WithCancel(t.Context())
+		if err := Run(ctx, cfg); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if !strings.Contains(advice, "docker exec -e DISTLOCK_ENDPOINTS=127.0.0.1:") || strings.Contains(advice, "%!") {
+		t.Errorf("advice = %q, want commands for docker exec", advice)
+	}
+}
+
 func TestWorkload(t *testing.T) {
 	var endpoints chan string
 	cfg := newConfig(t, func(text string) {
