@@ -3,7 +3,6 @@ every renewal and deadline in the process.
 """
 
 import asyncio
-import contextlib
 import inspect
 import logging
 import queue
@@ -33,9 +32,11 @@ class Runner:
         """Starts the thread if necessary, and reports whether it runs."""
         if not self._is_running:
             self._queue = self._queue or queue.Queue()
-            with contextlib.suppress(RuntimeError):  # the program is exiting, or has too many threads
+            self._is_running = True  # first, because another greenlet may fork during the start, and the child's reset must last
+            try:
                 threading.Thread(target=_call_all, args=(self._queue,), name=self._name, daemon=True).start()
-                self._is_running = True
+            except RuntimeError:  # the program is exiting, or has too many threads
+                self._is_running = False
         return self._is_running
 
     def add(self, function: Callable[[], object]) -> None:
