@@ -20,15 +20,16 @@ def programs(document: str) -> List[str]:
     return re.findall(r"```python\n(.*?)```", (ROOT / document).read_text(), re.S)
 
 
-@pytest.mark.parametrize("kind", ("distlock.Client(", "distlock.AsyncClient("))
-def test_sigterm_releases_the_lock(kind: str, distlock_server: str) -> None:
+@pytest.mark.parametrize("kind", ("distlock.Client.", "distlock.AsyncClient."))
+def test_sigterm_releases_the_lock(kind: str, distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Uses the signal handler from docs/python.md."""
+    monkeypatch.setenv("DISTLOCK_ENDPOINTS", distlock_server)
     handles = next(program for program in programs("docs/python.md") if "SIGTERM" in program)
     program = next(program for program in programs("docs/python.md") if kind in program and "working with token" in program)
     program = "".join(line for line in handles.splitlines(True) if "signal" in line or "sys" in line) + program
     # Python runs a handler only between calls, so signal.pause() would miss a signal that arrives just before it.
     waits = "await asyncio.sleep(600)" if "Async" in kind else "import time; [time.sleep(0.05) for _ in range(12000)]"
-    program = program.replace("lock.token)", f"lock.token, flush=True); {waits}").replace("localhost:50051", distlock_server)
+    program = program.replace("lock.token)", f"lock.token, flush=True); {waits}")
     with subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True) as running:
         assert running.stdout and "working with token" in running.stdout.readline()
         running.terminate()
@@ -86,14 +87,15 @@ def test_django_commits_under_the_lock(tmp_path: pathlib.Path) -> None:
 
 @pytest.mark.usefixtures("django_project")
 def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)  # the programs write files
+    monkeypatch.chdir(tmp_path)  # the server writes files
+    monkeypatch.setenv("DISTLOCK_ENDPOINTS", distlock_server)
     monkeypatch.setattr(signal, "signal", lambda *_: None)  # keep this process's handlers
     defined: Dict[str, Any] = {}
     with serve("--in-memory=false", "--data-dir", "data") as endpoint, distlock.Client(endpoint, timeout=600) as client:  # with a history
         for program in programs("docs/python.md") + programs("client/python/README.md"):
             # Each program has its own globals. One that does not import the package continues the page's first example.
             names: Dict[str, Any] = {} if "import distlock" in program else {"distlock": distlock, "client": client}
-            exec(program.replace("localhost:50051", distlock_server), names)  # noqa: S102
+            exec(program, names)  # noqa: S102
             defined.update(names)
         defined["scheduler"].get_jobs()[0].func()
         defined["scheduler"].shutdown()
@@ -106,8 +108,6 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
 
     defined["test_lost_lock"](distlock_server)
 
-    assert defined["bank"].execute("SELECT amount FROM payments").fetchall() == [(50,)]
-
     with pytest.raises(distlock.DistlockError, match="ca.crt"):  # it accepts the arguments, and misses only the files
         defined["connect"]()
 
@@ -118,6 +118,18 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
 
     response = defined["pay"](RequestFactory().put("/"), 1)
     assert response.status_code == 428 and b"no Distlock-Resource header" in response.content
+
+
+def test_scheduled_job_skips_only_its_own_refusal() -> None:
+    with serve() as endpoint, distlock.Client(endpoint) as client, client.lock("inner"):
+        # The job's work is a call to print.
+        names: Dict[str, Any] = {"distlock": distlock, "client": client, "print": lambda *_: client.lock("inner", wait=0).acquire()}
+        exec(next(program for program in programs("docs/python.md") if "def nightly" in program), names)  # noqa: S102
+        names["scheduler"].shutdown()
+        with client.lock("nightly"):
+            names["nightly"]()
+        with pytest.raises(distlock.NotAcquiredError, match="inner"):
+            names["nightly"]()
 
 
 @pytest.mark.parametrize("number", (signal.SIGINT, signal.SIGTERM))

@@ -1,6 +1,5 @@
 """Tests that the ports from redis-py in docs/migrating.md keep what the Redis expiry was for."""
 
-import contextlib
 import pathlib
 import re
 from typing import Any, Iterator, List
@@ -8,13 +7,14 @@ from typing import Any, Iterator, List
 import pytest
 
 import distlock
+from distlock.testing import serve
 
 PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/migrating.md"
 
 
 @pytest.fixture
-def client(distlock_server: str) -> Iterator[distlock.Client]:
-    with distlock.Client(distlock_server) as client:
+def client() -> Iterator[distlock.Client]:
+    with serve() as endpoint, distlock.Client(endpoint) as client:  # a minimum hold time outlasts its test
         yield client
 
 
@@ -27,7 +27,7 @@ def run_port(client: distlock.Client, work: str, name: str) -> List[int]:
     def record() -> None:
         tokens.append(client.get(name).holders[0].token)
 
-    exec(program, {"client": client, "contextlib": contextlib, "distlock": distlock, work: record})  # noqa: S102
+    exec(program, {"client": client, "distlock": distlock, work: record})  # noqa: S102
     return tokens
 
 
@@ -50,3 +50,9 @@ def test_the_throttle_skips_a_second_run(client: distlock.Client) -> None:
     assert len(run_port(client, "send_digest", "digest")) == 1
     assert not client.get("digest").holders
     assert run_port(client, "send_digest", "digest") == []
+
+
+def test_the_throttle_reports_an_inner_refusal(client: distlock.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "get", lambda _: client.lock("inner", wait=0).acquire())  # the work calls get
+    with client.lock("inner"), pytest.raises(distlock.NotAcquiredError, match="inner"):
+        run_port(client, "send_digest", "digest")

@@ -33,7 +33,7 @@ type checkpoint struct {
 func main() {
 	dir := flag.String("dir", "checkpoints", "the checkpoint directory; delete it to start over")
 	batches := flag.Int("batches", 100, "the number of batches")
-	ttl := flag.Duration("ttl", 10*time.Second, "the lock's TTL")
+	ttl := flag.Duration("ttl", 30*time.Second, "the lock's TTL")
 	maxDoubt := flag.Duration("max-doubt", 0, "how long to keep working if the lock cannot be renewed")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -18,6 +18,9 @@ import (
 	"github.com/distlock/distlock/fence/sqlfence"
 )
 
+// queryTimeout ends a call on a dead connection, as after a database failover.
+const queryTimeout = 10 * time.Second
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -90,6 +93,8 @@ func awaitOutage(ctx context.Context, db *pgxpool.Pool) {
 
 func divide(ctx context.Context, db *pgxpool.Pool, locks *client.Client) error {
 	tenants := func(ctx context.Context) ([]string, error) {
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+		defer cancel()
 		rows, _ := db.Query(ctx, "SELECT name FROM tenants") // CollectRows returns the error
 		return pgx.CollectRows(rows, pgx.RowTo[string])
 	}
@@ -113,7 +118,7 @@ func divide(ctx context.Context, db *pgxpool.Pool, locks *client.Client) error {
 // publishNext publishes and removes a tenant's oldest message. A worker that dies before the commit
 // leaves the message to its successor, so a message may be published twice.
 func publishNext(ctx context.Context, db *pgxpool.Pool, tenant string, lock *client.Lock) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // a call that hangs would keep the tenant from moving
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout) // a call that hangs would keep the tenant from moving
 	defer cancel()
 	// An admission uses up a transaction ID, so an idle tenant only reads. The message itself is read after the admission.
 	if err := db.QueryRow(ctx, "SELECT FROM outbox WHERE tenant = $1 LIMIT 1", tenant).Scan(); err != nil {

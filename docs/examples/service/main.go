@@ -30,6 +30,9 @@ import (
 // maxHold is how long one upload can block the others. It is short, so that you can watch it end.
 const maxHold = 5 * time.Second
 
+// queryTimeout ends a call on a dead connection, as after a database failover.
+const queryTimeout = 15 * time.Second
+
 func main() {
 	address := flag.String("listen", "localhost:8080", "the HTTP address")
 	database := flag.String("database", "catalogs.db", "an SQLite file or a postgres:// URL")
@@ -122,6 +125,8 @@ func (s *service) replace(ctx context.Context, catalog string, upload io.Reader)
 	// write does not ask whether the lock is still held, because the answer could be outdated by the
 	// time of the commit. The guard compares tokens inside the transaction.
 	write := func(query string, args ...any) error {
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+		defer cancel()
 		return s.guard.Write(ctx, name, lock.Pass(), func(tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, query, args...)
 			return err
@@ -168,6 +173,8 @@ func (s *service) get(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *service) items(ctx context.Context, catalog string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
 	rows, err := s.db.QueryContext(ctx, "SELECT item FROM items WHERE catalog = $1 ORDER BY item", catalog)
 	if err != nil {
 		return nil, err

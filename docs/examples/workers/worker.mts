@@ -14,7 +14,8 @@ const SCHEMA = `
 `;
 const guard = new PostgresGuard("distlock.distlock_fence");
 const distlock = Distlock.fromEnv();
-const database = new pg.Client(process.env.DATABASE_URL);
+// Without query_timeout, a query on a dead connection would keep the lock forever, as after a database failover.
+const database = new pg.Client({ connectionString: process.env.DATABASE_URL, query_timeout: 15_000 });
 
 async function increment(): Promise<void> {
   await distlock.using(NAME, { wait: "1m" }, async (signal, lock) => {

@@ -13,6 +13,7 @@ import distlock
 import psycopg
 
 NAME = "counters/1"  # names both the lock and the guarded resource
+MAX_HOLD = 20  # seconds; frees the lock if a query hangs, as after a database failover
 SCHEMA = """
     CREATE SCHEMA IF NOT EXISTS distlock;
     CREATE TABLE IF NOT EXISTS counters (id BIGINT PRIMARY KEY, value INTEGER NOT NULL);
@@ -21,8 +22,14 @@ SCHEMA = """
 guard = distlock.PostgresGuard("distlock.distlock_fence")
 
 
+def abort(lock: distlock.Hold) -> None:
+    """Ends the process, because psycopg has no timeout for a query on a dead connection."""
+    print(f"python stopped: {lock.lost}", file=sys.stderr, flush=True)
+    os._exit(1)
+
+
 def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> None:
-    with client.lock(NAME, wait=60) as lock:
+    with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort) as lock:
         # Raise before reading: from here on, the previous holder cannot change the row.
         guard.raise_floor(database, lock, NAME)
         [(value,)] = database.execute("SELECT value FROM counters WHERE id = 1").fetchall()
@@ -39,11 +46,11 @@ def main() -> None:
         database.execute("SET idle_in_transaction_session_timeout = '10s'")
         database.commit()
         print("python is waiting for the lock", flush=True)
-        with client.lock(NAME, wait=60):  # concurrent CREATE TABLE statements can fail
+        with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort):  # concurrent CREATE TABLE statements can fail
             database.execute(SCHEMA)
             database.execute(guard.schema)
             database.commit()
-        guard.check(database)  # reports database settings that could lose a commit
+            guard.check(database)  # reports database settings that could lose a commit
         for _ in range(20):
             increment(client, database)
 

@@ -184,7 +184,7 @@ func (r *reader) fenceTables() {
 	r.succeeds(settings + "./guarded")
 	r.expect(countPayments, 1)
 
-	r.write("guarded.py", strings.NewReplacer("psycopg2", "psycopg", "postgres://user@localhost/bank", "", `Client("localhost:33051")`, "Client.from_env()").
+	r.write("guarded.py", strings.NewReplacer("psycopg2", "psycopg", "postgres://user@localhost/bank", "").
 		Replace(r.block("python", "PostgresGuard(")))
 	redisLines := regexp.MustCompile(`(?m)^(import \{ Redis|(const|await) (redis|connection)\b).*`)
 	r.write("guarded.mts", redisLines.ReplaceAllString(r.block("typescript", "PostgresGuard("), ""))
@@ -192,7 +192,7 @@ func (r *reader) fenceTables() {
 	r.succeeds(settings + "python guarded.py")
 	r.succeeds(settings + tools + "/node_modules/.bin/tsc --noCheck --target es2022 --module nodenext guarded.mts; node guarded.mjs")
 	r.succeeds(settings + `export CLASSPATH=".:../$CLASSPATH"; javac -d . -sourcepath ../sources Guarded.java; java Guarded`)
-	r.expect("SELECT balance FROM accounts", 50+2*50-10) // TypeScript deposits twice
+	r.expect("SELECT balance FROM accounts", 50+50-10)
 }
 
 func (r *reader) replaceMember() {

@@ -121,7 +121,7 @@ func TestPythonRedisGuard(t *testing.T) {
 }
 
 // TestPythonGuard checks that the Go and Python guards for PostgreSQL reject each other's late writes, and
-// that the programs in docs/python.md work.
+// that the program in docs/python.md works.
 func TestPythonGuard(t *testing.T) {
 	const account = "account/1"
 	ctx, address, dsn := t.Context(), serve(t), dropBankTables(t, "pgx", postgresServer.get(t).DSN)
@@ -149,16 +149,14 @@ func TestPythonGuard(t *testing.T) {
 	}
 	alternateHolders(t, address, account, python("../../../../client/python/tests/program_sql.py", address, dsn), ways)
 
-	programs := exampletest.Blocks(t, "docs/python.md", "python stores")
-	for _, program := range programs {
-		text := strings.NewReplacer("localhost:50051", address, "postgres://user@localhost/bank", dsn, "distlock.distlock_fence", sqlfence.DefaultTable).
-			Replace(program)
-		if out, err := python("-c", text).CombinedOutput(); err != nil {
-			t.Errorf("%v\n%s", err, out)
-		}
+	local := strings.NewReplacer("postgres://user@localhost/bank", dsn, "distlock.distlock_fence", sqlfence.DefaultTable)
+	program := python("-c", local.Replace(exampletest.Block(t, "docs/python.md", "python stores", "PostgresGuard")))
+	program.Env = append(program.Env, "DISTLOCK_ENDPOINTS="+address)
+	if out, err := program.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
-	if got, err := readBalance(t, db); err != nil || len(programs) != 3 || got != "272" {
-		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from each of 3 programs", got, err)
+	if got, err := readBalance(t, db); err != nil || got != "172" {
+		t.Errorf("the balance is %s, %v; want 100 + 2 × 10 + 2 × 1, and 50 from the program", got, err)
 	}
 }
 

@@ -98,8 +98,8 @@ func TestTypeScriptManual(t *testing.T) {
 	connectionString, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
 	example := strings.NewReplacer(
 		"distlock.distlock_fence", sqlfence.DefaultTable,
-		"new pg.Pool()", fmt.Sprintf("new pg.Pool({ connectionString: %q })", connectionString),
-		"new Redis()", fmt.Sprintf("new Redis(%q)", redisServer.get(t).DSN),
+		"new pg.Client({", fmt.Sprintf("new pg.Client({ connectionString: %q,", connectionString),
+		"new Redis(", fmt.Sprintf("new Redis(%q, ", redisServer.get(t).DSN),
 	).Replace(typescriptExample(t, "PostgresGuard"))
 
 	_, url := serveHTTP(t)
@@ -109,8 +109,8 @@ func TestTypeScriptManual(t *testing.T) {
 	if out, err := program.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	if got, err := readBalance(t, db); err != nil || got != "200" {
-		t.Errorf("the balance in PostgreSQL is %s, %v; want 100, and 50 from each of 2 transactions", got, err)
+	if got, err := readBalance(t, db); err != nil || got != "150" {
+		t.Errorf("the balance in PostgreSQL is %s, %v; want 100, and 50 from the example", got, err)
 	}
 	if got, err := v.redis.Get(t.Context(), v.guard.Key("account/1", "balance")).Result(); err != nil || got != "50" {
 		t.Errorf("the balance in Redis is %s, %v; want 50", got, err)
