@@ -25,6 +25,7 @@ import (
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/nettest"
 	"github.com/distlock/distlock/internal/test/kit/porttest"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 )
 
 // newest is a pass that makes every real grant stale.
@@ -38,7 +39,7 @@ func TestServiceRejectsStalledUpload(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			srv := startLockServer(t)
+			srv := startProduction(t, "catalogs/")
 			service := srv.start(fmt.Sprintf("%s -listen 127.0.0.1:0 -database '%s'", command(t, "examples/service"), database(t)))
 			address := service.await(`listening on http://(\S+)`)[1]
 
@@ -63,8 +64,12 @@ func TestServiceRejectsStalledUpload(t *testing.T) {
 
 func TestOutboxPassesTenantsOn(t *testing.T) {
 	t.Parallel()
-	srv, env := startLockServer(t), "export DATABASE_URL='"+startPostgres(t)+"'; "
+	srv, env := startProduction(t, "outbox/"), "export DATABASE_URL='"+startPostgres(t)+"'; "
 	srv.start(env + command(t, "schema.sql")).exits(0)
+	srv.checkLosses(exampletest.Example{
+		Command: env + command(t, "examples/outbox ."), Dir: repository,
+		Lock: "outbox/items/ada", Working: "starting ada", Stopped: "stopped ada",
+	})
 	first := srv.start(env + command(t, "examples/outbox ."))
 	pid, err := strconv.Atoi(first.await(`worker (\d+) is joining`)[1])
 	check(t, err)
@@ -188,9 +193,23 @@ func lastBatch(t *testing.T, output string) int {
 	return batch
 }
 
-func TestWorkersLoseNoUpdate(t *testing.T) {
-	t.Parallel()
-	srv, url := startLockServer(t), startPostgres(t)
+// TestWorkers runs the checks that need pip and npm, or are too slow for make examples.
+func TestWorkers(t *testing.T) {
+	if !t.Run("LoseNoUpdate", testWorkersLoseNoUpdate) { // it also installs the clients
+		return
+	}
+	t.Run("Losses", testWorkersStopWithoutTheirLock)
+	t.Run("Pages", testPagesStopWithoutTheirLock)
+	t.Run("Refusals", testTypeScriptReportsRefusals)
+	t.Run("Failover", testDatabaseFailover)
+	t.Run("Divide", testDividePageStopsWithoutItsLock)
+	t.Run("Recipes", testRecipesRunInProduction)
+	t.Run("PrunePostgres", testPrunePostgres)
+	t.Run("PruneRedis", testPruneRedis)
+}
+
+func testWorkersLoseNoUpdate(t *testing.T) {
+	srv, url := startProduction(t, "counters/"), startPostgres(t)
 	db, err := sql.Open("pgx", url)
 	check(t, err)
 	defer db.Close()
@@ -248,14 +267,19 @@ func TestFencingPageGuardsItsWrite(t *testing.T) {
 	setup = strings.NewReplacer("distlock fence", "go run ./cmd/distlock fence", "$DATABASE_URL", url).Replace(setup)
 	startLockServer(t).start(setup).exits(0)
 	source := documented(t, "docs/fencing.md", "golang", "package main")
-	_, run := buildProgram(t, source, "DATABASE_URL='"+url+"'")
-	run().exits(0)
+	dir, run := buildProgram(t, source, "DATABASE_URL='"+url+"'")
 
 	db, err := sql.Open("pgx", url)
 	check(t, err)
 	defer db.Close()
 	guard, err := sqlfence.New(db, sqlfence.PostgreSQL, "distlock.distlock_fence")
 	check(t, err)
+	startProduction(t, "billing").checkLosses(exampletest.Example{
+		Command: "DATABASE_URL='" + url + "' ./program", Dir: dir, Lock: "billing", Success: "paid",
+		Overtake: func(next fence.Pass) error { return guard.Raise(t.Context(), "billing", next) },
+	})
+	run().exits(0)
+
 	check(t, guard.Raise(t.Context(), "billing", newest))
 	if _, err := db.Exec("INSERT INTO payments VALUES (1)"); !errors.Is(sqlfence.ErrorFrom(err), sqlfence.ErrNoPass) {
 		t.Errorf("unguarded write: %v, want ErrNoPass", err)
@@ -267,6 +291,6 @@ func TestFencingPageGuardsItsWrite(t *testing.T) {
 	var payments int
 	check(t, db.QueryRow("SELECT COUNT(*) FROM payments").Scan(&payments))
 	if payments != 1 {
-		t.Errorf("found %d payments, want only the first run's", payments)
+		t.Errorf("found %d payments, want only the successful run's", payments)
 	}
 }
