@@ -119,13 +119,11 @@ final class Claim {
     }
 
     /** Calls the work again whenever it returns early. A failing item keeps its worker, because it would otherwise travel through the whole group. */
-    @SuppressWarnings("FutureReturnValueIgnored")
     private void workUntilStopped(Hold hold) {
         synchronized (this) {
             working = hold;
         }
-        hold.lost().whenComplete((loss, released) -> stop());
-        hold.recalled().thenRun(this::stop);
+        hold.onRecallOrEnd(this::stop);
         var restarts = new Restarts();
         long pause = 0;
         while (task.pause(pause) && hold.isHeld() && !hold.wasDeposed()) {

@@ -30,7 +30,7 @@ import org.jspecify.annotations.Nullable;
  * <p>The client's threads do not keep the JVM alive. It has no shutdown hook, which would release locks while other threads still work.
  */
 public final class Distlock implements Locker, AutoCloseable {
-    private final Session session;
+    final Session session;
 
     private Distlock(Session session) {
         this.session = session;

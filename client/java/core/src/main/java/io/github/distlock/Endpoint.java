@@ -207,7 +207,7 @@ final class Endpoint {
         HttpClient client = http.get();
         if (client == null || !context.equals(httpContext)) {
             // Parsing responses on the selector thread saves thread switches. TLS handshakes on that thread would delay renewals.
-            Executor executor = context.equals(NO_TLS) ? Runnable::run : Threads.POOL;
+            Executor executor = context.equals(NO_TLS) ? Runnable::run : Threads::executeOrRun;
             // With HTTP/2, renewals would share a connection with waits, and a retry could not replace it.
             HttpClient.Builder builder = HttpClient.newBuilder()
                     .version(HttpClient.Version.HTTP_1_1)

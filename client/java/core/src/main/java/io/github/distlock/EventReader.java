@@ -38,7 +38,7 @@ final class EventReader {
         this.prefix = prefix;
         this.maxQuiet = maxQuiet;
         call = new Call(session, LeaseClock.NEVER);
-        call.onAbort(() -> Threads.execute(this::release));
+        call.onAbort(() -> Threads.executeUrgent(this::release));
     }
 
     /** Connects within the time of a call. A revision of 0 means now, and has no issuer. */

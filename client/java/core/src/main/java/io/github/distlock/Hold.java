@@ -261,6 +261,12 @@ public final class Hold implements AutoCloseable {
         }
     }
 
+    /** Runs an action that does not block after a recall, and after the loss or release. */
+    void onRecallOrEnd(Runnable action) {
+        state.recalled.listen(action);
+        state.lost.listen(action);
+    }
+
     /** Like close, but reports neither a loss nor a missing acknowledgment. */
     void giveBack() {
         finish(successor(), Cleanup.CLOSE_TIMEOUT);

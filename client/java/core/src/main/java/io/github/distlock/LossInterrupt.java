@@ -16,7 +16,7 @@ final class LossInterrupt {
     /** Sends the interrupt in the background. */
     void trigger() {
         due = true;
-        Threads.execute(this::flush);
+        Threads.executeUrgent(this::flush);
     }
 
     /** Returns once a triggered interrupt has been sent, so that it cannot hit the thread's later work. */

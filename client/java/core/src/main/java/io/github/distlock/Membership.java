@@ -67,7 +67,6 @@ final class Membership {
     }
 
     /** Holds the membership lock that describes the current list. */
-    @SuppressWarnings("FutureReturnValueIgnored")
     private void announce(Task task) throws InterruptedException {
         while (!task.isStopped()) {
             worker.membershipChanged.drainPermits();
@@ -86,7 +85,7 @@ final class Membership {
                 worker.recover(task, e);
                 continue;
             }
-            announced.lost().thenRun(worker.membershipChanged::release);
+            announced.onRecallOrEnd(worker.membershipChanged::release);
             if (previous != null) {
                 previous.giveBack();
             }

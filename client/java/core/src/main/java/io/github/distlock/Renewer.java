@@ -95,7 +95,7 @@ final class Renewer {
         requests.clear();
         issuer = null;
         shortestTtl = Long.MAX_VALUE;
-        attempt.response.whenComplete((body, failure) -> Threads.execute(() -> deliver(batch, attempt, body, failure)));
+        attempt.response.whenComplete((body, failure) -> Threads.executeUrgent(() -> deliver(batch, attempt, body, failure)));
     }
 
     /**

@@ -50,7 +50,7 @@ final class Scheduler {
         this.idleTimeout = idleTimeout;
     }
 
-    /** Schedules an action that neither blocks nor throws. */
+    /** Schedules an action that does not throw. If it blocks, it delays all others. */
     synchronized Task schedule(long nanos, Runnable action) {
         Task task = new Task(now() + Math.min(nanos, Long.MAX_VALUE / 2), scheduled++, action);
         tasks.add(task);
@@ -61,6 +61,12 @@ final class Scheduler {
             notifyAll();
         }
         return task;
+    }
+
+    /** Starts the thread now, and keeps it until the next call of {@link #setIdleTimeout}. */
+    synchronized void keepRunning() {
+        setIdleTimeout(Long.MAX_VALUE / 2);
+        schedule(0, () -> { });
     }
 
     synchronized void setIdleTimeout(long nanos) {

@@ -1,6 +1,8 @@
 package io.github.distlock;
 
+import java.util.ArrayList;
 import java.util.LinkedHashSet;
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
@@ -15,6 +17,7 @@ final class Signal<T> {
     static final int POLLING = 1000;
 
     private final Set<CompletableFuture<T>> pending = new LinkedHashSet<>();
+    private final List<Runnable> listeners = new ArrayList<>();
     private @Nullable ThreadLocal<CompletableFuture<T>> polled;
     private @Nullable Consumer<CompletableFuture<T>> outcome;
 
@@ -27,11 +30,21 @@ final class Signal<T> {
         return pending.size() < POLLING ? add() : reuseOrAdd();
     }
 
+    /** Runs one of the client's own actions in the background after any outcome. It never waits behind a subscriber's callback. */
+    synchronized void listen(Runnable action) {
+        if (outcome == null) {
+            listeners.add(action);
+        } else {
+            Threads.executeUrgent(action);
+        }
+    }
+
     /** Applies an outcome to all current and later futures. Only the first call has an effect. */
     synchronized void fire(Consumer<CompletableFuture<T>> complete) {
         if (outcome == null) {
             outcome = complete;
-            pending.forEach(future -> Threads.execute(() -> complete.accept(future)));
+            listeners.forEach(Threads::executeUrgent);
+            pending.forEach(future -> Threads.executeOrQueue(() -> complete.accept(future)));
         }
     }
 

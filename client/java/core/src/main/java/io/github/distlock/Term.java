@@ -26,8 +26,11 @@ final class Term {
     @SuppressWarnings("FutureReturnValueIgnored")
     boolean run(Leader leader) throws InterruptedException, ExecutionException {
         var over = new CountDownLatch(1);
-        hold.lost().thenRun(over::countDown);
-        hold.recalled().thenRun(over::countDown);
+        hold.onRecallOrEnd(() -> {
+            if (hold.wasDeposed()) { // the leader's own release does not interrupt it
+                over.countDown();
+            }
+        });
         finished.thenRun(over::countDown);
         hold.lost().thenRun(this::warnIfStuck);
         Thread thread = new Thread(() -> lead(leader), "distlock-leader");

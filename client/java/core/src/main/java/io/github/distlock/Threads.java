@@ -2,6 +2,7 @@ package io.github.distlock;
 
 import java.time.Duration;
 import java.util.Collections;
+import java.util.List;
 import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.SynchronousQueue;
@@ -12,8 +13,9 @@ import java.util.concurrent.TimeUnit;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The threads that all clients share. They are daemons, and exit when idle: at once if no client is open. The client avoids the
- * common ForkJoinPool, because an application that saturates it would delay renewals.
+ * The threads that all clients share. They are daemons, and exit once no client is open. Until then only the pool's come and go, so that
+ * work can be stopped even if the JVM cannot start a thread. The client avoids the common ForkJoinPool, because an application that
+ * saturates it would delay renewals.
  */
 final class Threads {
     private static final long IDLE_SECONDS = 10;
@@ -26,6 +28,9 @@ final class Threads {
     private static final Scheduler TIMER = new Scheduler(daemons("distlock-timer"), TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
     /** Submits tasks to the pool, which may park its caller. */
     private static final Scheduler DISPATCHER = new Scheduler(daemons("distlock-dispatcher"), TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
+    /** Runs the tasks of {@link #executeOrQueue}, one at a time, while the pool cannot grow. */
+    private static final Scheduler RESERVE = new Scheduler(daemons("distlock-reserve"), TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
+    private static final List<Scheduler> SCHEDULERS = List.of(TIMER, DISPATCHER, RESERVE);
 
     private static int openClients;
 
@@ -34,7 +39,13 @@ final class Threads {
     /** Counts a client as open. */
     static synchronized void retain() {
         openClients++;
-        setIdleTimeout(TimeUnit.SECONDS.toNanos(IDLE_SECONDS));
+        POOL.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
+        try {
+            SCHEDULERS.forEach(Scheduler::keepRunning);
+        } catch (OutOfMemoryError e) {
+            release();
+            throw e;
+        }
     }
 
     /** Counts a client as finished. After the last one, the remaining timers only clean up, so they run at once. */
@@ -42,7 +53,8 @@ final class Threads {
         openClients--;
         if (openClients == 0) {
             TIMER.expedite();
-            setIdleTimeout(0);
+            POOL.setKeepAliveTime(0, TimeUnit.SECONDS);
+            SCHEDULERS.forEach(scheduler -> scheduler.setIdleTimeout(0));
         }
     }
 
@@ -58,9 +70,31 @@ final class Threads {
         }
     }
 
-    /** Runs a task that may block, and logs its failure. */
+    /** Runs a task that may block, and logs its failure. The task is dropped if the JVM cannot start a thread for it. */
     static void execute(Runnable task) {
         DISPATCHER.schedule(0, () -> runLogged(() -> POOL.execute(() -> runLogged(task))));
+    }
+
+    /** Runs a step of stopping work, on the dispatcher if the JVM cannot start a thread. It must not call the application's callbacks. */
+    static void executeUrgent(Runnable task) {
+        DISPATCHER.schedule(0, () -> executeOrRun(() -> runLogged(task)));
+    }
+
+    /** Runs a step of stopping work that may block, such as a callback. It waits for the reserve thread if the JVM cannot start another. */
+    static void executeOrQueue(Runnable task) {
+        Runnable logged = () -> runLogged(task);
+        DISPATCHER.schedule(0, () -> runLogged(() -> {
+            if (!tryPool(logged)) {
+                RESERVE.schedule(0, logged);
+            }
+        }));
+    }
+
+    /** Runs a task in the pool, or on this thread if the JVM cannot start another. */
+    static void executeOrRun(Runnable task) {
+        if (!tryPool(task)) {
+            task.run();
+        }
     }
 
     /** Runs a task that has no caller to throw to. The failure is logged on another thread, because a logger may block. */
@@ -82,10 +116,14 @@ final class Threads {
         return ThreadLocalRandom.current().nextLong(nanos / 2, nanos + 1);
     }
 
-    private static void setIdleTimeout(long nanos) {
-        POOL.setKeepAliveTime(nanos, TimeUnit.NANOSECONDS);
-        TIMER.setIdleTimeout(nanos);
-        DISPATCHER.setIdleTimeout(nanos);
+    /** Returns false if the pool has no idle thread, and the JVM cannot start one. */
+    private static boolean tryPool(Runnable task) {
+        try {
+            POOL.execute(task);
+            return true;
+        } catch (OutOfMemoryError e) {
+            return false;
+        }
     }
 
     private static synchronized @Nullable Thread nextToExit() {
@@ -98,11 +136,7 @@ final class Threads {
     }
 
     private static void report(Throwable failure) {
-        try {
-            POOL.execute(() -> Log.warn("a background task of the distlock client failed", failure));
-        } catch (OutOfMemoryError e) {
-            // The JVM cannot start a thread, and the timer's must survive that.
-        }
+        tryPool(() -> Log.warn("a background task of the distlock client failed", failure));
     }
 
     private static ThreadFactory daemons(String name) {

@@ -25,7 +25,7 @@ final class TokenChecks {
         unchecked.removeIf(hold -> !hold.inUse()); // an acquisition verifies its own grant
         if (!unchecked.isEmpty()) {
             List<HoldState> holds = List.copyOf(unchecked);
-            Threads.execute(() -> checkAll(holds, report));
+            Threads.executeOrQueue(() -> checkAll(holds, report));
         }
     }
 

@@ -135,6 +135,17 @@ class DivideTest {
     }
 
     @Test
+    void itemsOwnReleaseDoesNotHideItsFailure() throws Exception {
+        var failure = new IOException();
+        divide(Items.fixed("a"), (item, hold) -> {
+            try (hold) {
+                throw failure;
+            }
+        }, options);
+        assertEquals(Map.entry("a", failure), Await.next("the report", errors));
+    }
+
+    @Test
     void lostLeaseAndRejoiningAreLogged() throws Exception {
         divide(Items.fixed("a"), this::work, options);
         Hold first = Await.next("the start", started);

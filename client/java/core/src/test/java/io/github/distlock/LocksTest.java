@@ -127,6 +127,16 @@ class LocksTest {
     }
 
     @Test
+    void leadersOwnReleaseDoesNotHideItsFailure() {
+        var failure = new IOException();
+        assertEquals(failure, assertThrows(ExecutionException.class, () -> client.elect("releasing", OPTIONS, hold -> {
+            hold.close();
+            other.acquire("releasing", OPTIONS).close(); // fails if the release interrupts the leader
+            throw failure;
+        })).getCause());
+    }
+
+    @Test
     void electionEndsWithTheLeadersFailure() throws Exception {
         var failure = new IOException();
         assertEquals(failure, assertThrows(ExecutionException.class, () -> client.elect("failing", OPTIONS, hold -> {

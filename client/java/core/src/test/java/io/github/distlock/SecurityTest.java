@@ -71,6 +71,18 @@ class SecurityTest {
     }
 
     @Test
+    void recallArrivesOverTlsAtTheThreadLimit() throws Exception {
+        try (var client = secure().clientCertificate(dir.resolve("billing.crt"), dir.resolve("billing.key")).build()) {
+            var recalled = client.acquire("limited", OPTIONS).recalled();
+            Holder holder = client.holders("limited").get(0);
+            try (var limit = new ThreadLimit(client)) {
+                client.recall(holder, Duration.ofHours(1), "deploy");
+                assertEquals("deploy", recalled.get().reason());
+            }
+        }
+    }
+
+    @Test
     void renewedCertificateAppliesOnceItMatchesItsKey() throws Exception {
         Path certificate = write("current.crt", Files.readString(dir.resolve("billing.crt")), "rw-r--r--");
         Path key = write("current.key", Files.readString(dir.resolve("billing.key")), "rw-------");

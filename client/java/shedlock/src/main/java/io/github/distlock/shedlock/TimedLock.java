@@ -15,7 +15,7 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * 100 ms and cannot be extended.
  */
 final class TimedLock extends AbstractSimpleLock {
-    private static final ScheduledThreadPoolExecutor TIMER = newTimer();
+    static final ScheduledThreadPoolExecutor TIMER = newTimer();
 
     private final TaskHold task;
     private final long start = System.nanoTime();
@@ -29,7 +29,14 @@ final class TimedLock extends AbstractSimpleLock {
         super(configuration);
         this.task = task;
         this.keepFor = TimeUnit.NANOSECONDS.convert(keepFor);
-        expiry = schedule(this::expire, TimeUnit.NANOSECONDS.convert(configuration.getLockAtMostFor()));
+        try {
+            expiry = schedule(this::expire, TimeUnit.NANOSECONDS.convert(configuration.getLockAtMostFor()));
+        } catch (OutOfMemoryError e) { // the timer has no thread, and the caller gets no lock to unlock
+            over.set(true);
+            task.finish();
+            task.release();
+            throw e;
+        }
     }
 
     @Override
@@ -75,7 +82,15 @@ final class TimedLock extends AbstractSimpleLock {
 
     /** Runs an action on its own thread, because a release may wait for a server or a logger, which must not delay other locks. */
     private static Future<?> schedule(Runnable action, long nanos) {
-        return TIMER.schedule(() -> daemon(action).start(), nanos, TimeUnit.NANOSECONDS);
+        return TIMER.schedule(() -> startOrRun(action), nanos, TimeUnit.NANOSECONDS);
+    }
+
+    private static void startOrRun(Runnable action) {
+        try {
+            TIMER.getThreadFactory().newThread(action).start();
+        } catch (OutOfMemoryError e) { // the JVM cannot start a thread, and the lock would be renewed forever
+            action.run();
+        }
     }
 
     private static Thread daemon(Runnable action) {

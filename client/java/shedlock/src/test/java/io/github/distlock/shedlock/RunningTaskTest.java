@@ -67,6 +67,22 @@ class RunningTaskTest {
     }
 
     @Test
+    void overdueLockEndsAtTheThreadLimit() throws Exception {
+        SimpleLock pending = provider.lock(task("pending", DAY)).orElseThrow(); // keeps the timer's thread
+        var factory = TimedLock.TIMER.getThreadFactory();
+        TimedLock.TIMER.setThreadFactory(action -> {
+            throw new OutOfMemoryError("unable to create native thread");
+        });
+        try {
+            provider.lock(task("limited", Duration.ofMillis(1))).orElseThrow();
+            other.acquire("limited").close();
+        } finally {
+            TimedLock.TIMER.setThreadFactory(factory);
+            pending.unlock();
+        }
+    }
+
+    @Test
     void overdueTaskIsReportedAsAFailure() throws Exception {
         try (var proxy = new HttpProxy(SERVER); var proxied = Distlock.builder(proxy.url()).build()) {
             new DistlockProvider(proxied).lock(task("hung", Duration.ofMillis(100))).orElseThrow();
