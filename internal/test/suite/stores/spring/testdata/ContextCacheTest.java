@@ -15,6 +15,7 @@ import io.github.distlock.spring.DividedWork;
 import io.github.distlock.testing.TestServer;
 import java.time.Duration;
 import org.junit.jupiter.api.ClassOrderer;
+import org.junit.jupiter.api.Disabled;
 import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Order;
 import org.junit.jupiter.api.Test;
@@ -26,8 +27,9 @@ import org.springframework.boot.test.context.TestConfiguration;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.test.annotation.DirtiesContext;
+import org.springframework.test.context.junit.jupiter.DisabledIf;
 
-/** Runs beside the example's tests, with variables that name another server. The nested classes use two contexts in turn. */
+/** Runs beside the example's tests, with variables that name another server. The nested classes use several contexts in turn. */
 @TestClassOrder(ClassOrderer.OrderAnnotation.class)
 class ContextCacheTest {
     static Distlock first;
@@ -75,15 +77,34 @@ class ContextCacheTest {
 
     @Nested
     @Order(3)
+    @SpringBootTest(properties = "skipped=method")
+    class WithASkippedTest {
+        @Test
+        @Disabled
+        void isSkipped() {}
+    }
+
+    @Nested
+    @Order(4)
+    @SpringBootTest(properties = "skipped=true")
+    @DisabledIf(expression = "${skipped}", loadContext = true)
+    class SkippedByItsContext {
+        @Test
+        void isSkipped() {}
+    }
+
+    @Nested
+    @Order(5)
     @SpringBootTest
     @DistlockTest
     class WithTheCachedContext {
         @Test
-        void stillWorks(@Autowired Distlock application, @Autowired DividedWork relay, Distlock client, TestServer server) {
+        void stillWorks(@Autowired Distlock application, @Autowired DividedWork relay, Distlock client, TestServer server) throws Exception {
             assertSame(first, application);
             server.breakLock("first");
             assertTrue(relay.isRunning());
             await().atMost(Duration.ofMinutes(1)).until(() -> !client.holders("outbox/items/ada").isEmpty());
+            assertEquals(1, client.list("outbox/workers/").locks().size(), "workers in the group");
         }
     }
 }

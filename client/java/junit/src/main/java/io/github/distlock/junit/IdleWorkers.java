@@ -6,10 +6,15 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
+import java.util.stream.Stream;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.Lifecycle;
+import org.springframework.context.event.ContextRefreshedEvent;
 import org.springframework.test.context.TestContext;
+import org.springframework.test.context.TestContextAnnotationUtils;
 import org.springframework.test.context.TestExecutionListener;
+import org.springframework.test.context.TestExecutionListeners;
 
 /**
  * Stops the DividedWork beans of cached contexts until a test uses them again. Before version 7, Spring leaves such contexts running,
@@ -21,6 +26,21 @@ final class IdleWorkers implements TestExecutionListener {
     private static final Map<ConfigurableApplicationContext, Integer> TESTS = new HashMap<>();
     private static final Set<Lifecycle> STOPPED = Collections.newSetFromMap(new WeakHashMap<>());
 
+    /** Counts a context as idle once it has started, because JUnit may skip every test that it was loaded for. */
+    static void track(ConfigurableApplicationContext context, Class<?> testClass) {
+        TestExecutionListeners listeners = TestContextAnnotationUtils.findMergedAnnotation(testClass, TestExecutionListeners.class);
+        if (listeners != null && listeners.mergeMode() == TestExecutionListeners.MergeMode.REPLACE_DEFAULTS) {
+            return; // without this listener, nothing would restart the workers
+        }
+        context.addApplicationListener(event -> {
+            if (event instanceof ContextRefreshedEvent) {
+                synchronized (TESTS) {
+                    TESTS.putIfAbsent(context, 0);
+                }
+            }
+        });
+    }
+
     @Override
     public void beforeTestMethod(TestContext test) {
         if (!test.hasApplicationContext() || !(test.getApplicationContext() instanceof ConfigurableApplicationContext current)) {
@@ -28,18 +48,14 @@ final class IdleWorkers implements TestExecutionListener {
         }
         synchronized (TESTS) {
             test.setAttribute(CONTEXT, current);
-            TESTS.merge(current, 1, Integer::sum);
+            withParents(current).forEach(context -> TESTS.merge(context, 1, Integer::sum));
             TESTS.keySet().removeIf(context -> !context.isActive());
             TESTS.forEach((context, running) -> {
                 if (running == 0) {
                     workers(context).forEach(IdleWorkers::stop);
                 }
             });
-            for (Lifecycle worker : workers(current)) {
-                if (STOPPED.remove(worker)) {
-                    worker.start();
-                }
-            }
+            withParents(current).forEach(context -> workers(context).forEach(IdleWorkers::restart));
         }
     }
 
@@ -47,8 +63,19 @@ final class IdleWorkers implements TestExecutionListener {
     public void afterTestMethod(TestContext test) {
         synchronized (TESTS) {
             if (test.removeAttribute(CONTEXT) instanceof ConfigurableApplicationContext current) {
-                TESTS.computeIfPresent(current, (context, running) -> running - 1);
+                withParents(current).forEach(used -> TESTS.computeIfPresent(used, (context, running) -> running - 1));
             }
+        }
+    }
+
+    private static List<ConfigurableApplicationContext> withParents(ApplicationContext context) {
+        return Stream.iterate(context, ConfigurableApplicationContext.class::isInstance, ApplicationContext::getParent)
+                .map(ConfigurableApplicationContext.class::cast).toList();
+    }
+
+    private static void restart(Lifecycle worker) {
+        if (STOPPED.remove(worker)) {
+            worker.start();
         }
     }
 

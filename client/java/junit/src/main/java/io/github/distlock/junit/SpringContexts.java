@@ -26,9 +26,11 @@ final class SpringContexts implements ContextCustomizerFactory {
         /** Overrides the variables and the application's files, but not the test's own properties. */
         @Override
         public void customizeContext(ConfigurableApplicationContext context, MergedContextConfiguration configuration) {
+            IdleWorkers.track(context, configuration.getTestClass());
+            String url = SharedServer.url();
             Map<String, Object> properties = new HashMap<>();
             for (String name : List.of("distlock.url", "distlock.endpoints", "DISTLOCK_URL", "DISTLOCK_ENDPOINTS")) {
-                properties.put(name, SharedServer.get().url());
+                properties.put(name, url);
             }
             for (String name : List.of("tls", "tls-ca", "tls-cert", "tls-key", "token-file")) {
                 properties.put("distlock." + name, "");

@@ -99,7 +99,9 @@ public final class TestServer implements AutoCloseable {
         try {
             return builder.start();
         } catch (IOException e) {
-            throw new UncheckedIOException(e.getMessage() + "; install distlock on the PATH, or set DISTLOCK_BINARY to its path", e);
+            throw new UncheckedIOException(e.getMessage() + "; install distlock on the PATH, or set DISTLOCK_BINARY to its path. "
+                    + "To build it without Go, run this in a distlock checkout (see docs/install.md#build-the-binary-with-docker): "
+                    + "docker build --target binary --build-arg HOST=\"$(uname -sm)\" --output bin .", e);
         }
     }
 

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.distlock.Distlock;
+import io.github.distlock.DistlockException;
 import io.github.distlock.testing.Await;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
@@ -16,6 +17,8 @@ import java.util.Map;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.test.context.ContextConfiguration;
+import org.springframework.test.context.TestContextManager;
 
 /** Tests the server's process from another JVM, which has its own variables and can be killed. */
 class ProcessTest {
@@ -24,15 +27,28 @@ class ProcessTest {
     static final class Suite {
         public static void main(String[] args) throws Exception {
             SharedServer.get();
-            Distlock.fromEnv().acquire("suite");
+            Distlock.builderFromEnv().onWarning(warning -> { }).build().acquire("suite");
             System.out.println("acquired");
             System.in.read();
         }
     }
 
-    private static Process startSuite(Map<String, String> variables) throws IOException {
+    /** Loads a Spring test context, and then uses the server that its properties name, and the one that fromEnv finds. */
+    @ContextConfiguration(classes = Object.class)
+    static final class SpringSuite {
+        public static void main(String[] args) {
+            var context = new TestContextManager(SpringSuite.class).getTestContext().getApplicationContext();
+            for (var builder : List.of(Distlock.builder(context.getEnvironment().getProperty("distlock.endpoints")), Distlock.builderFromEnv())) {
+                try (Distlock client = builder.build()) {
+                    System.out.println("refused: " + assertThrows(DistlockException.class, () -> client.acquire("suite")).getMessage());
+                }
+            }
+        }
+    }
+
+    private static Process startSuite(Class<?> suite, Map<String, String> variables) throws IOException {
         String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
-        var command = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"), Suite.class.getName());
+        var command = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"), suite.getName());
         command.environment().putAll(variables);
         return command.redirectErrorStream(true).start();
     }
@@ -41,7 +57,7 @@ class ProcessTest {
     void suiteIgnoresTheVariablesAndLeavesNoProcess(@TempDir Path dir) throws Exception {
         Files.createSymbolicLink(dir.resolve("distlock"), Path.of(BINARY).toAbsolutePath());
         try (var real = new TestServer(); var observer = Distlock.builder(real.url()).build()) {
-            Process suite = startSuite(Map.of("PATH", dir.toString(), "DISTLOCK_BINARY", "", "DISTLOCK_URL", real.url(), "DISTLOCK_MAX_TTL", "invalid"));
+            Process suite = startSuite(Suite.class, Map.of("PATH", dir.toString(), "DISTLOCK_BINARY", "", "DISTLOCK_URL", real.url(), "DISTLOCK_MAX_TTL", "invalid"));
             List<ProcessHandle> children;
             try {
                 assertEquals("acquired", suite.inputReader().readLine());
@@ -58,8 +74,18 @@ class ProcessTest {
     @Test
     void missingBinaryIsExplained(@TempDir Path dir) throws Exception {
         String missing = dir.resolve("missing").toString();
-        String output = startSuite(Map.of("DISTLOCK_BINARY", missing)).inputReader().lines().collect(Collectors.joining("\n"));
+        String output = startSuite(Suite.class, Map.of("DISTLOCK_BINARY", missing)).inputReader().lines().collect(Collectors.joining("\n"));
         assertTrue(output.contains(missing) && output.contains("set DISTLOCK_BINARY"), output);
+    }
+
+    @Test
+    void springTestNeedsNoBinaryUntilItUsesTheServer(@TempDir Path dir) throws Exception {
+        try (var real = new TestServer()) {
+            var variables = Map.of("DISTLOCK_BINARY", dir.resolve("missing").toString(), "DISTLOCK_URL", real.url());
+            List<String> output = startSuite(SpringSuite.class, variables).inputReader().lines().toList();
+            long explained = output.stream().filter(line -> line.startsWith("refused: ") && line.contains("docker build")).count();
+            assertEquals(2, explained, String.join("\n", output));
+        }
     }
 
     @Test
