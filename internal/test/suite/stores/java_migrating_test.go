@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 )
 
 // javaPorts runs the ported examples twice. It takes the server's URL and the examples.
@@ -33,14 +35,10 @@ class Ports {
 
 // TestJavaMigrating runs the new side of the Java diffs in docs/migrating.md. The throttle must skip its second run.
 func TestJavaMigrating(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/migrating.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	var examples strings.Builder
 	removedOrMarker := regexp.MustCompile(`(?m)^(-.*|\+)`)
-	for _, block := range regexp.MustCompile("(?s)```diff java\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		fmt.Fprintf(&examples, "{\n%s}\n", removedOrMarker.ReplaceAllString(block[1], ""))
+	for _, block := range exampletest.Blocks(t, "docs/migrating.md", "diff java") {
+		fmt.Fprintf(&examples, "{\n%s\n}\n", removedOrMarker.ReplaceAllString(block, ""))
 	}
 	_, httpURL := serveJava(t)
 	source := filepath.Join(t.TempDir(), "Ports.java")

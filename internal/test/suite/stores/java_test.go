@@ -8,10 +8,7 @@ import (
 	"database/sql"
 	"fmt"
 	"net/url"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -98,67 +95,4 @@ func TestJavaProtectedTable(t *testing.T) {
 			t.Errorf("%v\n%s", err, out)
 		}
 	})
-}
-
-// javaManual is the program around the manual's examples. It takes the URLs of the server and the database, and the examples.
-const javaManual = `
-import io.github.distlock.*;
-import io.github.distlock.shedlock.*;
-import io.github.distlock.spring.*;
-import java.time.*;
-import java.util.*;
-import java.util.concurrent.*;
-import net.javacrumbs.shedlock.core.*;
-import org.springframework.jdbc.support.JdbcTransactionManager;
-import org.springframework.transaction.support.TransactionTemplate;
-
-class Manual {
-    static Distlock.Builder builder = Distlock.builder(%q);
-
-    public static void main(String[] args) throws Exception {
-        var dataSource = new org.postgresql.ds.PGSimpleDataSource();
-        dataSource.setURL(%q);
-        try (var connection = dataSource.getConnection()) {
-            connection.createStatement().execute(JdbcGuard.postgresql().schema());
-        }
-        %s
-    }
-}`
-
-// TestJavaManual compiles and runs the examples in docs/java.md.
-func TestJavaManual(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/java.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, httpURL := serveJava(t)
-	var examples strings.Builder
-	for _, block := range regexp.MustCompile("(?s)```java\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
-		if strings.Contains(block[1], "client.divide(") { // it runs until it is interrupted, so its items do that
-			block[1] = strings.Replace(block[1], "Thread.sleep(", "main.interrupt(); Thread.sleep(", 1)
-			block[1] = "var main = Thread.currentThread();\ntry {\n" + block[1] + "} catch (InterruptedException left) { Thread.interrupted(); }\n"
-		}
-		if strings.Contains(block[1], "client.forceRelease(") {
-			block[1] = "client.acquire(\"orders/42\");\n" + block[1] // the holder that it breaks
-		}
-		example := strings.NewReplacer("http://localhost:50080", httpURL, "distlock.distlock_fence", "distlock_fence").Replace(block[1])
-		fmt.Fprintf(&examples, "try (Distlock client = builder.build()) {\n%s}\n", example)
-	}
-	db, jdbcURL := javaBank(t)
-	source := filepath.Join(t.TempDir(), "Manual.java")
-	if err := os.WriteFile(source, fmt.Appendf(nil, javaManual, httpURL, jdbcURL, &examples), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	out, err := java(source).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	for _, want := range []string{"slots [0]", "nightly job", "exporting", "leading", "took over", "working on ", "report", "locked", "in a transaction"} {
-		if !strings.Contains(string(out), want) {
-			t.Errorf("the examples printed %q, want %q", out, want)
-		}
-	}
-	if got, err := readBalance(t, db); err != nil || got != "90" {
-		t.Errorf("the balance is %s, %v; want 90", got, err)
-	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/porttest"
 	"github.com/distlock/distlock/internal/test/kit/process"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 )
 
 const docs = "../../../../../docs"
@@ -28,20 +29,6 @@ func check(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// documented returns the first code block in a page that has the given language and contains text.
-func documented(t *testing.T, page, language, text string) string {
-	t.Helper()
-	content, err := os.ReadFile(filepath.Join(docs, page))
-	check(t, err)
-	for _, block := range regexp.MustCompile("(?s)```"+language+"\n(.*?)\n```").FindAllStringSubmatch(string(content), -1) {
-		if strings.Contains(block[1], text) {
-			return block[1]
-		}
-	}
-	t.Fatalf("%s has no %s block with %q", page, language, text)
-	return ""
 }
 
 // run runs a shell command in dir, and returns its output.
@@ -76,22 +63,24 @@ func copyExample(t *testing.T, name, boot string) (root, project string) {
 // buildExample builds a copy of docs/examples/spring with the documented command, and returns the path of its jar.
 func buildExample(t *testing.T, boot string) string {
 	root, project := copyExample(t, "spring", boot)
-	build, _, _ := strings.Cut(documented(t, "examples/README.md", "sh", "report.jar"), "\n")
+	build, _, _ := strings.Cut(exampletest.Block(t, "docs/examples/README.md", "sh", "report.jar"), "\n")
 	run(t, root, build)
 	return filepath.Join(project, "target/report.jar")
 }
 
 // TestJavaFirstProgram builds and runs the complete program in docs/java.md with that page's dependency.
 func TestJavaFirstProgram(t *testing.T) {
-	address, dir := process.FreeAddress(t), t.TempDir()
-	process.StartServer(t, "--in-memory", "--http-address", address)
-	t.Setenv("DISTLOCK_URL", "http://"+address)
+	srv, dir := exampletest.StartProduction(t, "orders/"), t.TempDir()
 	pom := "<project><modelVersion>4.0.0</modelVersion><groupId>example</groupId><artifactId>first</artifactId><version>1</version>" +
-		"<dependencies>" + documented(t, "java.md", "xml", "distlock-client") + "</dependencies></project>"
+		"<dependencies>" + exampletest.Block(t, "docs/java.md", "xml", "distlock-client") + "</dependencies></project>"
 	check(t, os.WriteFile(filepath.Join(dir, "pom.xml"), []byte(pom), 0o600))
-	check(t, os.WriteFile(filepath.Join(dir, "Main.java"), []byte(documented(t, "java.md", "java Main.java", "main")), 0o600))
-	out := run(t, dir, "mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies; java -cp 'target/dependency/*' Main.java")
+	check(t, os.WriteFile(filepath.Join(dir, "Main.java"), []byte(exampletest.Block(t, "docs/java.md", "java Main.java", "main")), 0o600))
+	run(t, dir, "mvn -q org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies")
+	e := exampletest.Example{Command: "java -cp 'target/dependency/*' Main.java", Dir: dir, Lock: "orders/42"}
+	out := run(t, dir, strings.Join(srv.Env, " ")+" "+e.Command)
 	if want := "order token "; !strings.Contains(out, want) {
 		t.Errorf("output = %q, want %q", out, want)
 	}
+	srv.CheckBusy(t, e)
+	srv.CheckBroken(t, e)
 }

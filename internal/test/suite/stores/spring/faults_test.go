@@ -166,7 +166,7 @@ type deployment struct {
 	cluster   *process.Group
 	db        *sql.DB
 	command   []string
-	jdbcURL   string
+	env       []string
 	instances []*instance
 }
 
@@ -190,7 +190,7 @@ func deploy(t *testing.T, jar string) *deployment {
 		urls = append(urls, "http://"+m.HTTP)
 	}
 	d.cluster.Start()
-	d.command = []string{"-jar", jar, "--distlock.endpoints=" + strings.Join(urls, ",")}
+	d.command = []string{"-jar", jar, "--distlock.ttl=10s", "--distlock.endpoints=" + strings.Join(urls, ",")}
 
 	postgres, err := servers.Postgres(false)
 	check(t, err)
@@ -198,7 +198,7 @@ func deploy(t *testing.T, jar string) *deployment {
 	d.db, err = sql.Open("pgx", postgres.DSN)
 	check(t, err)
 	t.Cleanup(func() { d.db.Close() })
-	d.jdbcURL = jdbcURL(t, postgres.DSN)
+	d.env = []string{"JDBC_URL=" + jdbcURL(t, postgres.DSN)}
 
 	d.startInstance()
 	_, err = d.db.ExecContext(t.Context(), rejectCommits)
@@ -218,7 +218,7 @@ func (d *deployment) startInstance() {
 	check(d.t, err)
 	defer log.Close()
 	cmd := exec.Command("java", d.command...)
-	cmd.Env, cmd.Stdout = append(cmd.Environ(), "JDBC_URL="+d.jdbcURL), log
+	cmd.Env, cmd.Stdout = append(cmd.Environ(), d.env...), log
 	i := &instance{Child: process.StartChild(d.t, cmd), logFile: log.Name()}
 	d.instances = append(d.instances, i)
 	d.t.Cleanup(func() {

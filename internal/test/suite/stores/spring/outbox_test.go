@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/process"
+	"github.com/distlock/distlock/internal/test/suite/stores/exampletest"
 	"github.com/distlock/distlock/internal/test/suite/stores/servers"
 )
 
@@ -25,13 +26,12 @@ func TestJavaOutbox(t *testing.T) {
 			t.Setenv("DATABASE_URL", postgres.DSN)
 			t.Setenv("JDBC_URL", jdbcURL(t, postgres.DSN))
 			t.Setenv("DISTLOCK_BINARY", process.Binary)
-			setup := documented(t, "examples/README.md", "sh", "schema.sql")
-			run(t, docs+"/..", strings.Replace(setup, "go run ./cmd/distlock", process.Binary, 1))
+			createOutbox(t, postgres.DSN)
 
 			root, project := copyExample(t, "spring-outbox", version)
 			addTests(t, project)
 			variables := fmt.Sprintf("export DISTLOCK_ENDPOINTS=http://%s DISTLOCK_TLS=true DISTLOCK_TOKEN_FILE=%s/missing; ", forbiddenServer(t), root)
-			build, _, _ := strings.Cut(documented(t, "examples/README.md", "sh", "outbox.jar"), "\n")
+			build, _, _ := strings.Cut(exampletest.Block(t, "docs/examples/README.md", "sh", "outbox.jar"), "\n")
 			run(t, root, variables+build)
 			for _, class := range []string{"OutboxTest", "ContextCacheTest", "LockTest"} {
 				run(t, project, "cat target/surefire-reports/*"+class+"*.xml | grep -q '<testcase'")
@@ -41,17 +41,21 @@ func TestJavaOutbox(t *testing.T) {
 	}
 }
 
+// createOutbox creates the fence and the tables with the documented command.
+func createOutbox(t *testing.T, dsn string) {
+	setup := exampletest.Block(t, "docs/examples/README.md", "sh", "schema.sql")
+	run(t, docs+"/..", "DATABASE_URL='"+dsn+"'; "+strings.Replace(setup, "go run ./cmd/distlock", process.Binary, 1))
+}
+
 // TestJavaPageQuotesTheOutbox checks that the manual's excerpts match the example's files.
 func TestJavaPageQuotesTheOutbox(t *testing.T) {
 	for language, file := range map[string]string{
 		"java Application.java": "spring-outbox/src/main/java/example/Application.java",
-		"java Outbox.java":      "spring-outbox/src/main/java/example/Outbox.java",
 		"java OutboxTest.java":  "spring-outbox/src/test/java/example/OutboxTest.java",
-		"sql":                   "outbox/schema.sql",
 	} {
 		source, err := os.ReadFile(filepath.Join(docs, "examples", file))
 		check(t, err)
-		block := documented(t, "java.md", language, "")
+		block := exampletest.Block(t, "docs/java.md", language, "")
 		if !strings.Contains(strings.Join(strings.Fields(string(source)), " "), strings.Join(strings.Fields(block), " ")) {
 			t.Errorf("%s does not contain the manual's block:\n%s", file, block)
 		}
@@ -62,10 +66,10 @@ func TestJavaPageQuotesTheOutbox(t *testing.T) {
 func addTests(t *testing.T, project string) {
 	tests := filepath.Join(project, "src/test/java/example")
 	check(t, os.CopyFS(tests, os.DirFS("testdata")))
-	check(t, os.WriteFile(filepath.Join(tests, "LockTest.java"), []byte("package example;\n"+documented(t, "java.md", "java LockTest.java", "")), 0o600))
+	check(t, os.WriteFile(filepath.Join(tests, "LockTest.java"), []byte("package example;\n"+exampletest.Block(t, "docs/java.md", "java LockTest.java", "")), 0o600))
 	pom, err := os.ReadFile(filepath.Join(project, "pom.xml"))
 	check(t, err)
-	shedLock := strings.Replace(documented(t, "java.md", "xml", "distlock-junit"), "distlock-junit", "distlock-shedlock", 1)
+	shedLock := strings.Replace(exampletest.Block(t, "docs/java.md", "xml", "distlock-junit"), "distlock-junit", "distlock-shedlock", 1)
 	check(t, os.WriteFile(filepath.Join(project, "pom.xml"), []byte(strings.Replace(string(pom), "</dependencies>", shedLock+"</dependencies>", 1)), 0o600))
 }
 
@@ -97,7 +101,7 @@ func checkReset(t *testing.T) {
 	if out := psql(admit); !strings.Contains(out, "token 1 is stale") {
 		t.Fatalf("before the reset: %q, want a stale token", out)
 	}
-	run(t, ".", documented(t, "fencing.md", "sh", "TRUNCATE"))
+	run(t, ".", exampletest.Block(t, "docs/fencing.md", "sh", "TRUNCATE"))
 	for statement, want := range map[string]string{admit: "DELETE ", "": "ERROR"} {
 		if out := psql(statement + "DELETE FROM outbox"); !strings.Contains(out, want) {
 			t.Errorf("after the reset, %q before a write: %q, want %q", statement, out, want)

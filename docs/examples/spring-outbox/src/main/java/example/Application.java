@@ -3,7 +3,6 @@ package example;
 import io.github.distlock.Distlock;
 import io.github.distlock.DivideOptions;
 import io.github.distlock.spring.DividedWork;
-import java.time.Duration;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
@@ -19,12 +18,13 @@ public class Application {
     DividedWork relay(Distlock client, Outbox outbox) {
         return new DividedWork(client, "outbox", outbox::tenants, (tenant, hold) -> {
             while (!Thread.interrupted()) {
+                hold.check();
                 if (outbox.hasMessages(tenant)) {
                     outbox.publishNext(tenant, hold.pass());
                 } else {
                     Thread.sleep(200);
                 }
             }
-        }, DivideOptions.defaults().ttl(Duration.ofSeconds(10)));
+        }, DivideOptions.defaults());
     }
 }
