@@ -12,7 +12,7 @@ mkdir -p build/examples "$tools"
 npm pack --silent --pack-destination build
 
 # Compile the manual's examples along with the tests. One that imports nothing continues the page's first example.
-awk -v client='import { Distlock } from "@distlock/client"; const distlock = new Distlock("http://localhost:50080"); // continued' '
+awk -v client='import { Distlock } from "@distlock/client"; const distlock = Distlock.fromEnv(); // continued' '
   /^```/ { file = $0 == "```ts" ? "build/examples/" ++n ".mts" : ""; first = NR + 1; next }
   file && NR == first && !/^import/ { print client >file }
   file { print >file }' ../../docs/typescript.md

@@ -39,17 +39,18 @@ test("the tarball works with import, require, a bundler and the manual's example
     live.push(await client.checkToken(decodeURIComponent(String(headers["distlock-resource"])), Number(headers["distlock-token"])));
     response.end();
   });
+  const env = { ...process.env, DISTLOCK_URL: server.url };
   const example = readFileSync(join(packageDir, "build/out/build/examples/1.mjs"), "utf8");
-  writeFileSync(join(project, "example.mjs"), example.replace("http://localhost:50080", server.url).replace("localhost:8080", `127.0.0.1:${await listen(t, resource)}`));
-  await run(process.execPath, ["example.mjs"], { cwd: project });
+  writeFileSync(join(project, "example.mjs"), example.replace("localhost:8080", `127.0.0.1:${await listen(t, resource)}`));
+  await run(process.execPath, ["example.mjs"], { cwd: project, env });
   assert.deepEqual([live, (await client.get("orders/42")).holderCount], [[true], 0]);
   const directory = join(packageDir, "build/out/build/examples");
   const examples = readdirSync(directory).map((name) => readFileSync(join(directory, name), "utf8"));
   let output = "";
   for (const text of examples.filter((text) => /\/\/ continued|"nightly"|startServer/.test(text))) {
     if (text.includes("distlock.recall(")) await client.acquire("orders/7"); // the holder that it breaks
-    writeFileSync(join(project, "example.mjs"), text.replace("http://localhost:50080", server.url));
-    output += (await run(process.execPath, ["example.mjs"], { cwd: project })).stdout;
+    writeFileSync(join(project, "example.mjs"), text);
+    output += (await run(process.execPath, ["example.mjs"], { cwd: project, env })).stdout;
   }
   assert.equal(readFileSync(join(project, "nightly.txt"), "utf8"), "done\n");
   assert.ok(examples.some((text) => text.includes("startServer")), "the manual has no test example");

@@ -40,12 +40,12 @@ func pythonCommand(t *testing.T, source string) string {
 	return inWorkers(t, ".venv/bin/python") + " -u " + saveScript(t, "example.py", source)
 }
 
-// typescriptCommand is like pythonCommand. It connects as the production guide says.
+// typescriptCommand is like pythonCommand.
 func typescriptCommand(t *testing.T, source string) string {
 	if !strings.Contains(source, "@distlock/client") {
 		source = `import { Distlock } from "@distlock/client"; const distlock = Distlock.fromEnv();` + "\n" + source
 	}
-	file := saveScript(t, "example.mts", strings.Replace(source, `new Distlock("http://localhost:50080")`, "Distlock.fromEnv()", 1))
+	file := saveScript(t, "example.mts", source)
 	dir := filepath.Dir(file)
 	check(t, os.Symlink(inWorkers(t, "node_modules"), filepath.Join(dir, "node_modules")))
 	const compile = "node_modules/.bin/tsc --noCheck --noResolve --lib es5 --target es2022 --module node16 example.mts"
@@ -69,12 +69,11 @@ func testPagesStopWithoutTheirLock(t *testing.T) {
 	typescript := func(text string) string {
 		return typescriptCommand(t, slowTypeScript+documented(t, "docs/typescript.md", "ts", text))
 	}
-	endless := strings.Replace(documented(t, "docs/python.md", "python", "client.elect"), "range(3)", "iter(int, 1)", 1) // as its comment says
 	for name, example := range map[string]exampletest.Example{
 		"Python threads":        {Command: python("distlock.Client"), Lock: "orders/42", Working: "^working", Stopped: "LostError"},
 		"Python asyncio":        {Command: python("AsyncClient"), Lock: "orders/42", Working: "^working", Stopped: "LostError"},
 		"Python loss":           {Command: python(`"import"`), Lock: "import", Working: "^step", Stopped: "LostError"},
-		"Python election":       {Command: pythonCommand(t, slowPython+endless), Lock: "scheduler", Working: "^leading"},
+		"Python election":       {Command: python("client.elect"), Lock: "scheduler", Working: "^leading"},
 		"Python divide":         {Command: divide("distlock.Client"), Lock: "tenants/items/ada", Working: "ada"},
 		"Python divide asyncio": {Command: divide("AsyncClient"), Lock: "tenants/items/ada", Working: "ada"},
 		"TypeScript loss":       {Command: typescript(`"import"`), Lock: "import", Working: "^step", Stopped: "LostError"},
