@@ -292,7 +292,7 @@ WORKERS := docs/examples/workers
 
 # The linters run last, because they need the packages that the workers install.
 .PHONY: workers
-workers: ## install both clients with pip and npm, then run and lint docs/examples/workers (needs postgresql, python3-venv and Node.js 20 with npm)
+workers: ## install both clients with pip and npm, then run and lint docs/examples/workers (needs curl, jq, postgresql, redis-server, python3-venv and Node.js 20 with npm)
 	cd internal/test/suite/stores && $(GO) test -tags examples -vet=off -count=1 -run ^TestWorkers ./examples
 	test -x $(TOOLS)/examples/bin/ruff || { python3 -m venv $(TOOLS)/examples && $(TOOLS)/examples/bin/pip install -q --no-compile mypy ruff; }
 	$(TOOLS)/examples/bin/ruff check --no-cache $(WORKERS)/worker.py
