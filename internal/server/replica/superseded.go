@@ -268,12 +268,13 @@ func (s *successor) supersededError(d *directory) error {
 	if s.Rebuilt {
 		return permanentErrorf("data directory %s belongs to cluster %s, but %w, which has replaced it through a recovery or restore: "+
 			"this member must not grant the same locks, so it will not start again; keep this directory, because it may have the newest data; "+
-			"if that cluster is an abandoned recovery or a test copy, stop all its members, then run distlock cluster recover on the most up-to-date "+
-			"member of cluster %s (see \"If the old cluster comes back\" in the manual); if clients use that cluster, %s",
+			"if that cluster is an abandoned recovery or a test copy, stop and disable all its members, then run distlock cluster recover on "+
+			"the most up-to-date member of cluster %s (see \"If the old cluster comes back\" in the manual); if clients use that cluster, %s",
 			d.path, cluster, s.clusterError(), cluster, s.rejoinAdvice(d))
 	}
 	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which supersedes it: this member will not start until you choose one; "+
-		"to keep cluster %s, stop all members of the other, then run distlock cluster recover --data-dir %s; to keep the other, %s",
+		"to keep cluster %s, stop and disable all members of the other, then, on only one member, run distlock cluster recover --data-dir %s; "+
+		"to keep the other, %s",
 		d.path, cluster, s.clusterError(), cluster, d.path, s.rejoinAdvice(d))
 }
 
