@@ -29,7 +29,7 @@ func BenchmarkEndLargeLease(b *testing.B) {
 }
 
 func endLargeLeases(b *testing.B, locks int, revokes bool) {
-	g := process.NewGroup(b, nil, "--election-timeout", "200ms").Start()
+	g := process.NewGroup(b, nil).Start()
 	g.AwaitVoters(g.Members[0], 3)
 	ctx, c := b.Context(), process.UntimedClient(b, g.Endpoints()...)
 	var holders []*client.Lock
