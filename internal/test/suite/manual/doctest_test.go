@@ -133,7 +133,7 @@ func buildPrograms() error {
 				name = fmt.Sprintf("%s-%d", d.name, b.line)
 			}
 			source := filepath.Join(sources, name+".go")
-			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, useSessionServer(relaxTimings.Replace(strings.Join(b.text, "\n"))))
+			text := fmt.Sprintf("//line %s:%d\n%s\n", d.file, b.line+1, relaxTimings.Replace(strings.Join(b.text, "\n")))
 			if err := os.WriteFile(source, []byte(text), 0o600); err != nil {
 				return err
 			}
@@ -163,16 +163,6 @@ func buildPrograms() error {
 		os.Setenv(name, strings.TrimSpace(string(value)))
 	}
 	return nil
-}
-
-// useSessionServer makes a program connect to its session's server instead of the default one.
-func useSessionServer(program string) string {
-	const endpoint = `[]string{"localhost:50051"}`
-	if !strings.Contains(program, endpoint) {
-		return program
-	}
-	program = strings.Replace(program, "package main\n", `package main; import session "os"`+"\n", 1)
-	return strings.ReplaceAll(program, endpoint, `[]string{session.Getenv("DISTLOCK_ENDPOINTS")}`)
 }
 
 // firstSteps are the pages that a new user follows in this order, in one directory.
