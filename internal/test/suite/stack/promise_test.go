@@ -20,7 +20,7 @@ type renewal struct {
 // isPromised is the promise in "Healthy holders keep their locks" in docs/semantics.md:
 //
 //	With the default TTL, a holder keeps its lock while a majority of the members stays healthy,
-//	and no network link loses only some of its packets.
+//	and no network link has partial packet loss.
 //
 // If a seed breaks it, fix the product or change the manual. Do not add an exception here.
 func isPromised(t timeline, r renewal) bool {
