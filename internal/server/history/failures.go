@@ -49,6 +49,10 @@ type failureList struct {
 	since    int64 // failures that ended earlier may have been dropped
 }
 
+// overfill is how far the list may exceed its limit between two writes. Shrinking sorts the whole list,
+// so doing it at the limit would keep the garbage collector busy throughout a mass loss.
+const overfill = 4
+
 func newFailureList(t *txn) *failureList {
 	return &failureList{byName: make(map[string]*failure), changed: make(map[string]struct{}), maxBytes: t.file.txnBytes() / 2, since: t.FailuresSince}
 }
@@ -97,7 +101,7 @@ func (l *failureList) failed(e Entry) {
 	}
 	l.byName[e.Name], l.changed[e.Name] = f, struct{}{}
 	l.bytes += f.size()
-	if l.bytes > l.maxBytes {
+	if l.bytes > overfill*l.maxBytes {
 		l.shrink()
 	}
 }
@@ -110,7 +114,7 @@ func (l *failureList) remove(name string) {
 	}
 }
 
-// shrink frees a quarter of the list, so that one service's many locks do not displace the rest. It drops the oldest locks
+// shrink cuts the list to three quarters of its limit, so that one service's many locks do not displace the rest. It drops the oldest locks
 // of the largest folded rows, and then those of the largest top-level prefixes. Each principal is counted separately.
 // Whole rows break ties, because each pod of a service may have its own principal.
 func (l *failureList) shrink() {
@@ -119,17 +123,17 @@ func (l *failureList) shrink() {
 		*failure
 		newerInRow, newerInTop, newerInWholeRow int
 	}
-	var locks []fold.Lock
+	locks := make([]fold.Lock, 0, len(l.byName))
 	for _, name := range slices.Sorted(maps.Keys(l.byName)) {
 		locks = append(locks, fold.Lock{Name: name, Principal: l.byName[name].Principal})
 	}
-	rowOf := make(map[string]string)
+	rowOf := make(map[string]string, len(locks))
 	for _, row := range fold.Rows(locks) {
 		for _, k := range row.Locks {
 			rowOf[k.Name] = row.Prefix
 		}
 	}
-	var all []candidate
+	all := make([]candidate, 0, len(locks))
 	inRow, inTop, inWholeRow := make(map[group]int), make(map[group]int), make(map[string]int)
 	for _, f := range slices.SortedFunc(maps.Values(l.byName), func(a, b *failure) int { return cmp.Compare(b.End, a.End) }) {
 		row, top := group{f.Principal, rowOf[f.Name]}, group{f.Principal, f.Name[:strings.IndexByte(f.Name, '/')+1]}
@@ -157,8 +161,11 @@ func (l *failureList) expire(cutoff int64) {
 	}
 }
 
-// write stores the changes. The caller must clear l.changed once the transaction is committed.
+// write enforces the limit, and stores the changes. The caller must clear l.changed once the transaction is committed.
 func (l *failureList) write(t *txn) (err error) {
+	if l.bytes > l.maxBytes {
+		l.shrink()
+	}
 	t.FailuresSince = l.since
 	for _, name := range slices.Sorted(maps.Keys(l.changed)) {
 		key := appendKey(nil, name)
@@ -191,7 +198,6 @@ func (f *file) loadFailures() (l *failureList, err error) {
 		})
 	})
 	if err == nil && l.bytes > l.maxBytes { // the size limit was lowered, and dropping segments cannot free this space
-		l.shrink()
 		err = f.commit(0, l.write)
 	}
 	return l, err

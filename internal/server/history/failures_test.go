@@ -132,6 +132,10 @@ func TestShrinkKeepsJob(t *testing.T) {
 		for i := range 500 {
 			l.failed(Entry{Name: c.service(i), Holder: Holder{Principal: "shop"}, End: int64(i + 1)})
 		}
+		if l.bytes > overfill*l.maxBytes {
+			t.Errorf("the list has %d bytes before a write, want at most %d", l.bytes, overfill*l.maxBytes)
+		}
+		l.shrink() // as a write does
 		if l.byName[c.job] == nil || len(l.byName) > 100 {
 			t.Errorf("%s = %v among %d failures, want it among at most 100", c.job, l.byName[c.job], len(l.byName))
 		}
