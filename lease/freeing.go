@@ -16,7 +16,7 @@ const (
 	maxReplyDelay = time.Second
 
 	// catchUpPause is the pause after a step while the history is behind. It would otherwise get a gap.
-	catchUpPause = 250 * time.Millisecond
+	catchUpPause = 60 * time.Millisecond
 )
 
 // freeing is the part of the loop that frees the holds and waits of ending leases, one step at a time.

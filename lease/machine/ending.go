@@ -9,7 +9,7 @@ package machine
 
 // StepLocks limits the locks that one FreeLeases frees. It also limits those that one batch frees by ending
 // leases, apart from small leases. Every replica must have the same value, so only tests change it.
-var StepLocks = 1024
+var StepLocks = 256
 
 // Remains says what becomes of the holds and waits of a lease that has ended.
 type Remains uint8
@@ -43,7 +43,7 @@ func (m *state) EachEnding(fn func(LeaseID, Remains) bool) {
 }
 
 // allowance returns how many locks the end of one lease may still free in this batch. A small lease always fits.
-func (m *Machine) allowance() int { return max(m.budget, StepLocks/64) }
+func (m *Machine) allowance() int { return max(m.budget, StepLocks/16) }
 
 // firstNames returns the locks of a lease's first acquisitions. It stops once it has at least n.
 func (m *state) firstNames(l *lease, n int) (names []string) {

@@ -34,7 +34,7 @@ func leaseWithLocks(m *Machine, n int) LeaseID {
 
 // TestLargeLeaseEndsInSteps checks that no command frees more than a step, and that the lease is dead from the first.
 func TestLargeLeaseEndsInSteps(t *testing.T) {
-	const locks = 2500
+	const locks = 600
 	for cause, end := range map[EndCause]Command{
 		EndRevoked:  &RevokeLease{Lease: 1},
 		EndExpired:  &ExpireLeases{Leases: []LeaseID{1}, Term: 1},
@@ -60,7 +60,7 @@ func TestLargeLeaseEndsInSteps(t *testing.T) {
 			}
 			steps = append(steps, len(events))
 		}
-		if want := []int{1024, 1024, 452}; !slices.Equal(steps, want) || m.Counts().Locks+m.Counts().Leases != 0 {
+		if want := []int{256, 256, 88}; !slices.Equal(steps, want) || m.Counts().Locks+m.Counts().Leases != 0 {
 			t.Errorf("%v: the steps freed %v locks and left %+v, want %v and nothing", cause, steps, m.Counts(), want)
 		}
 	}
@@ -71,7 +71,7 @@ func TestBatchFreesOneStepOfLargeLeases(t *testing.T) {
 	for level, want := range map[Level][]bool{NewestLevel: {false, true, false, false, true}, LevelSteppedEnds - 1: make([]bool, 5)} {
 		m := NewAt(0, level)
 		var revocations []Command
-		for _, locks := range []int{1000, 1000, 24, 16, 17} {
+		for _, locks := range []int{232, 232, 24, 16, 17} {
 			revocations = append(revocations, &RevokeLease{Lease: leaseWithLocks(m, locks)})
 		}
 		var got []bool

@@ -5,6 +5,7 @@ package benchmarks
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -40,18 +41,19 @@ func endLargeLeases(b *testing.B, locks int, revokes bool) {
 		}
 		holders = append(holders, lock)
 	}
-	var longest, took time.Duration
+	var calls []time.Duration
+	var took time.Duration
 	for range totalLocks / locks {
 		id, stopRenewing := fillLease(b, c, pb.NewLockServiceClient(g.Leader().Connection()), locks)
 		stopRenewing()
-		longest = max(longest, longestCallDuring(b, c, func() {
+		calls = append(calls, timeCallsDuring(b, c, func() {
 			if revokes {
 				if err := c.Admin().Revoke(ctx, id, ""); err != nil {
 					b.Fatal(err)
 				}
 			}
 			took = awaitFreed(b, c, locks, len(holders)+1)
-		}))
+		})...)
 	}
 	for _, lock := range holders {
 		if err := lock.Err(); err != nil {
@@ -63,7 +65,9 @@ func endLargeLeases(b *testing.B, locks int, revokes bool) {
 		b.Fatal(err)
 	}
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(float64(longest.Milliseconds()), "longest-call-ms")
+	slices.Sort(calls)
+	b.ReportMetric(float64(calls[len(calls)*99/100].Milliseconds()), "p99-call-ms")
+	b.ReportMetric(float64(slices.Max(calls).Milliseconds()), "longest-call-ms")
 	b.ReportMetric(took.Seconds(), "freed-in-s")
 	b.ReportMetric(float64(s.History.Gaps), "history-gaps")
 }
@@ -99,8 +103,8 @@ func fillLease(b *testing.B, c *client.Client, leader pb.LockServiceClient, lock
 	}
 }
 
-// longestCallDuring acquires and releases a lock again and again while fn runs, and returns the duration of the longest call.
-func longestCallDuring(b *testing.B, c *client.Client, fn func()) (longest time.Duration) {
+// timeCallsDuring acquires and releases a lock again and again while fn runs, and returns the duration of each call.
+func timeCallsDuring(b *testing.B, c *client.Client, fn func()) (calls []time.Duration) {
 	running, stop := context.WithCancel(b.Context())
 	var probe sync.WaitGroup
 	b.Cleanup(probe.Wait) // fn may fail
@@ -116,13 +120,13 @@ func longestCallDuring(b *testing.B, c *client.Client, fn func()) (longest time.
 				b.Error(err)
 				return
 			}
-			longest = max(longest, granted.Sub(asked), time.Since(granted))
+			calls = append(calls, granted.Sub(asked), time.Since(granted))
 		}
 	})
 	fn()
 	stop()
 	probe.Wait()
-	return longest
+	return calls
 }
 
 // awaitFreed waits until only the other locks remain, and returns the time since it last saw all locks of the large lease.
