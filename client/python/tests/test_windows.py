@@ -44,7 +44,7 @@ def test_python_m_distlock_waits_for_the_exit_code(monkeypatch: pytest.MonkeyPat
         patch.setattr(os, "execvp", lambda *_: sys.exit(0))
         patch.setattr(signal, "SIGBREAK", 21, raising=False)
         patch.setattr(signal, "signal", handlers.__setitem__)
-        runpy.run_module("distlock")
+        runpy.run_path(os.path.join(os.path.dirname(errors.__file__), "__main__.py"))  # run_module fails under pytest's import hook
     assert (ended.value.code, set(handlers)) == (7, {signal.SIGINT, 21})
 
 
