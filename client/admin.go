@@ -137,16 +137,18 @@ type RevokeRequest struct {
 	// Reason is shown to the holder, and recorded in the history and the audit log. It has at
 	// most 512 bytes. A cluster below feature level 12 revokes the lease without it.
 	Reason string
-	// Postpone leaves the lease's holds and queue positions in place until a second call without it, or
+	// Postpone leaves the lease's holds and queue positions in place until a second call with Resume, or
 	// for 30 seconds. To revoke several leases without granting one the locks of another, first revoke
 	// all of them in this way. A cluster below feature level 15 frees the locks at once.
 	Postpone bool
+	// Resume frees the locks of a lease whose revocation was postponed. It is ignored together with Postpone.
+	Resume bool
 }
 
 // RevokeLease is Revoke with a reason.
 func (a Admin) RevokeLease(ctx context.Context, id uint64, r RevokeRequest) error {
 	_, err := a.c.conns.do(ctx, &pb.Operation{Call: &pb.Operation_Revoke{
-		Revoke: &pb.RevokeRequest{LeaseId: id, By: cmp.Or(r.By, a.c.owner), Reason: r.Reason, Postpone: r.Postpone},
+		Revoke: &pb.RevokeRequest{LeaseId: id, By: cmp.Or(r.By, a.c.owner), Reason: r.Reason, Postpone: r.Postpone, Resume: r.Resume},
 	}})
 	return err
 }

@@ -62,6 +62,7 @@ var requiredLevels = map[string]levelRequirement{
 	"RevokeRequest.own":            {}, // the server may audit the revocation as forced
 	"RevokeRequest.reason":         {}, // the revocation matters more than its reason
 	"RevokeRequest.postpone":       {}, // the locks are freed at once
+	"RevokeRequest.resume":         {}, // nothing was postponed
 	"ExpectationsRequest":          {}, // UNIMPLEMENTED
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED

@@ -173,9 +173,10 @@ type RevokeLeaseRequest struct {
 	Reason string // dropped below machine.LevelRevokeReasons, because a revocation must not fail for it
 	Own    bool   // the caller says that it created the lease; only the audit log uses it
 
-	// Postpone ends the lease, but frees its holds and waits only at a second request without it, or after
-	// MaxPostponement. It is dropped below machine.LevelSteppedEnds.
+	// Postpone ends the lease, but frees its holds and waits only at a second request with Resume, or after
+	// MaxPostponement. Both are dropped below machine.LevelSteppedEnds.
 	Postpone bool
+	Resume   bool // ignored together with Postpone
 }
 
 // KeepAliveRequest renews leases for a full TTL. Requests identifies implicit leases by

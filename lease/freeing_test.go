@@ -107,7 +107,8 @@ func TestPostponedRevocation(t *testing.T) {
 		then func(*rig, *script)
 		want time.Duration
 	}{
-		"the second call": {func(r *rig, _ *script) { r.mustDo(&RevokeLeaseRequest{Lease: 1}) }, 10 * time.Second},
+		"the second call": {func(r *rig, _ *script) { r.mustDo(&RevokeLeaseRequest{Lease: 1, Resume: true}) }, 10 * time.Second},
+		"a plain call":    {func(r *rig, _ *script) { r.mustDo(&RevokeLeaseRequest{Lease: 1}) }, MaxPostponement},
 		"no second call":  {func(*rig, *script) {}, MaxPostponement},
 		"a failover":      {func(_ *rig, l *script) { l.lead(2) }, 10*time.Second + MaxPostponement},
 	} {
@@ -134,5 +135,6 @@ func TestRevokeIsNotPostponedBelowItsLevel(t *testing.T) {
 		defer r.stop()
 		r.mustDo(&RevokeLeaseRequest{Lease: r.hold("a", time.Minute, 1).Lease, Postpone: true})
 		r.checkEmpty()
+		r.mustDo(&RevokeLeaseRequest{Lease: 1, Resume: true})
 	})
 }

@@ -22,10 +22,14 @@ func (r *RevokeLeaseRequest) task(m *Manager) (task, error) {
 		return nil, err
 	}
 	cmd := &machine.RevokeLease{Caller: r.Caller, Lease: r.Lease, By: r.By, Reason: reason}
-	if r.Postpone {
-		if cmd.Postpone, err = m.supports(machine.LevelSteppedEnds); err != nil {
-			return nil, err
-		}
+	switch {
+	case r.Postpone:
+		cmd.Postpone, err = m.supports(machine.LevelSteppedEnds)
+	case r.Resume:
+		cmd.Resume, err = m.supports(machine.LevelSteppedEnds)
+	}
+	if err != nil {
+		return nil, err
 	}
 	return newCall(OpRevokeLease, cmd), cmp.Or(checkText("by", r.By), checkString("reason", r.Reason, MaxReason))
 }

@@ -124,7 +124,9 @@ func (o *operations) convert(ctx context.Context, req any) (lease.Operation, err
 		o.keep.Recalls = r.Recalls
 		return &o.keep, nil
 	case *pb.RevokeRequest:
-		return &lease.RevokeLeaseRequest{Lease: lease.ID(r.GetLeaseId()), By: r.GetBy(), Reason: r.GetReason(), Own: r.GetOwn(), Postpone: r.GetPostpone()}, nil
+		return &lease.RevokeLeaseRequest{
+			Lease: lease.ID(r.GetLeaseId()), By: r.GetBy(), Reason: r.GetReason(), Own: r.GetOwn(), Postpone: r.GetPostpone(), Resume: r.GetResume(),
+		}, nil
 	}
 	return nil, &lease.InvalidError{Field: "call", Msg: "must be an operation that this server supports"}
 }

@@ -18,7 +18,7 @@ const (
 	Unused      = 12 // Abandon.Unused; a minimum hold time records its grant
 	Outcomes    = 13 // Release.Outcome; replicas save each group's last success beside a snapshot
 	Annotations = 14 // Annotation; replicas save the facts about expectations beside a snapshot
-	SteppedEnds = 15 // FreeLeases, RevokeLease.Postpone; a large lease's locks are freed in steps
+	SteppedEnds = 15 // FreeLeases, RevokeLease.Postpone and Resume; a large lease's locks are freed in steps
 
 	// Newest is the highest level that this build supports.
 	Newest = SteppedEnds

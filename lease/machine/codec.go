@@ -62,6 +62,7 @@ const (
 	kindLockCap // Caps.Locks, which precedes its caller
 	kindRevokeLeasePostponed
 	kindFreeLeases
+	kindRevokeLeaseResumed
 )
 
 // AppendBatch appends the encoding of a batch, which consists of varints and length-prefixed
@@ -80,6 +81,8 @@ func (e *encoder) revokeLease(c *RevokeLease) {
 	switch {
 	case c.Postpone:
 		e.byte(kindRevokeLeasePostponed)
+	case c.Resume:
+		e.byte(kindRevokeLeaseResumed)
 	case c.Reason != "":
 		e.byte(kindRevokeLeaseReason)
 	default:
@@ -87,7 +90,7 @@ func (e *encoder) revokeLease(c *RevokeLease) {
 	}
 	e.uint(uint64(c.Lease))
 	e.string(c.By)
-	if c.Postpone || c.Reason != "" {
+	if c.Postpone || c.Resume || c.Reason != "" {
 		e.string(c.Reason)
 	}
 }
@@ -394,6 +397,8 @@ func (d *decoder) commandBody(kind byte) Command {
 		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string()}
 	case kindRevokeLeasePostponed:
 		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string(), Reason: d.string(), Postpone: true}
+	case kindRevokeLeaseResumed:
+		return &RevokeLease{Lease: LeaseID(d.uint()), By: d.string(), Reason: d.string(), Resume: true}
 	case kindFreeLeases:
 		return &FreeLeases{Leases: decodeIDs[LeaseID](d)}
 	case kindRevokeLeaseReason:

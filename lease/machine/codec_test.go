@@ -22,6 +22,7 @@ var (
 // allCommands has one of each command, with every field set.
 var allCommands = []Command{
 	&GrantLease{Caller: someone, Request: 1, TTL: 2, Owner: "o", Metadata: []Meta{{"k", "v"}}},
+	&RevokeLease{Caller: someone, Lease: 1 << 60, By: "b", Reason: "r", Resume: true},
 	&RevokeLease{Caller: someone, Lease: 1 << 60, By: "b", Reason: "r", Postpone: true}, &FreeLeases{Leases: []LeaseID{1, 1 << 52}},
 	&ExpireLeases{Leases: []LeaseID{1, 2, 1 << 52}, Term: 9},
 	&Acquire{
@@ -44,12 +45,16 @@ var allCommands = []Command{
 }
 
 func TestCodecRoundTrip(t *testing.T) {
+	isSet := map[string]bool{} // in any command, because some fields exclude each other
 	for _, c := range allCommands {
-		v := reflect.ValueOf(c).Elem()
-		for i := range v.NumField() {
-			if v.Field(i).IsZero() {
-				t.Errorf("%T.%s is not set: the test does not cover it", c, v.Type().Field(i).Name)
-			}
+		for field, value := range reflect.ValueOf(c).Elem().Fields() {
+			name := fmt.Sprintf("%T.%s", c, field.Name)
+			isSet[name] = isSet[name] || !value.IsZero()
+		}
+	}
+	for name := range isSet {
+		if !isSet[name] {
+			t.Errorf("%s is not set: the test does not cover it", name)
 		}
 	}
 	want := Batch{Stamp: -5, Commands: allCommands}

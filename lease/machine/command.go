@@ -65,8 +65,11 @@ type RevokeLease struct {
 	By     string
 	Reason string
 	// Postpone leaves the lease's holds and queue positions in place, so that nothing is granted
-	// because of this command. A retry without it removes them, and so does FreeLeases. (Level 15.)
+	// because of this command. (Level 15.)
 	Postpone bool
+	// Resume removes them, as FreeLeases does. A plain revocation does not, because it may be the
+	// cleanup of the lease's own client. At most one of the two is set. (Level 15.)
+	Resume bool
 }
 
 // FreeLeases removes about StepLocks holds and waits of leases that have ended, in equal shares.

@@ -34,8 +34,9 @@ func (m *state) RemainsOf(id LeaseID) Remains {
 	return 0
 }
 
-func (m *state) isEnding(id LeaseID) bool  { return m.ending.Len() > 0 && m.RemainsOf(id) != 0 }
-func (m *state) isFreeing(id LeaseID) bool { return m.RemainsOf(id) == Freeing }
+func (m *state) isEnding(id LeaseID) bool    { return m.ending.Len() > 0 && m.RemainsOf(id) != 0 }
+func (m *state) isFreeing(id LeaseID) bool   { return m.RemainsOf(id) == Freeing }
+func (m *state) isPostponed(id LeaseID) bool { return m.RemainsOf(id) == Postponed }
 
 // EachEnding calls fn for every ending lease, until fn returns false.
 func (m *state) EachEnding(fn func(LeaseID, Remains) bool) {
@@ -67,7 +68,7 @@ func (m *Machine) beginEnd(l *lease, cause EndCause, by string, remains Remains)
 
 // resumesEnd reports whether a revocation frees a lease that an earlier one has postponed.
 func (m *Machine) resumesEnd(c *RevokeLease) bool {
-	return !c.Postpone && m.RemainsOf(c.Lease) == Postponed && m.mayLearnEnd(m.endOfLease(c.Lease))
+	return c.Resume && m.isPostponed(c.Lease) && m.mayLearnEnd(m.endOfLease(c.Lease))
 }
 
 func (m *Machine) freeLeases(c *FreeLeases) Result {

@@ -106,6 +106,17 @@ func TestNewHistoryEndsLargeAndEndingLeases(t *testing.T) {
 	}
 }
 
+func TestTimersDoNotFreeAPostponedLease(t *testing.T) {
+	m := New(0)
+	applyAll(m, &Acquire{Request: 1, TTL: 9, Names: []string{"a"}, Mode: Exclusive, AtMost: 5}, &Recall{Name: "a", Token: 1, Within: 3})
+	applyAll(m, &RevokeLease{Lease: 1, Postpone: true})
+	for _, c := range []Command{&EndRecall{Token: 1, Recall: m.note(1).recall.ID, Term: 1}, &ExpireHold{Token: 1, Term: 1}} {
+		if out := applyAll(m, c); len(out.Events) > 0 {
+			t.Fatalf("%T caused %s, want no event", c, describeEvent(out.Events[0]))
+		}
+	}
+}
+
 // drawEnding is like drawWithCaller, but makes many ending leases, and frees them slowly.
 func drawEnding(t *rapid.T, m *Machine) Command {
 	id := LeaseID(rapid.IntRange(1, max(1, int(m.leaseIDs))).Draw(t, "lease"))
@@ -113,7 +124,7 @@ func drawEnding(t *rapid.T, m *Machine) Command {
 	case k == 11:
 		return &FreeLeases{Leases: []LeaseID{id}}
 	case k > 8:
-		return &RevokeLease{Lease: id, By: "ops", Postpone: k == 9}
+		return &RevokeLease{Lease: id, By: "ops", Postpone: k == 9, Resume: k == 10}
 	case k > 6:
 		return drawSemaphore(t, m, nil, fence.Token(m.minted))
 	}
@@ -133,6 +144,7 @@ func TestEndingLeases(t *testing.T) {
 			if idle && (!reflect.DeepEqual(foreseen, out.Results[0]) || !bytes.Equal(snapshotOf(t, m), before)) {
 				t.Fatalf("%T%+v: Idle predicted a no-op with result %+v, got %+v", c, c, foreseen, out.Results[0])
 			}
+			checkWhoFrees(t, twin, c, out)
 			checkEndedLeases(t, m, out, ended)
 			twin = restored(t, snapshotOf(t, twin))
 			applyAll(twin, c)
@@ -158,6 +170,23 @@ func TestEndingLeases(t *testing.T) {
 			}
 		}
 	})
+}
+
+// checkWhoFrees checks that neither a client's cleanup nor a hold's timer frees anything of a postponed lease.
+func checkWhoFrees(t *rapid.T, before *Machine, c Command, out Outcome) {
+	switch c := c.(type) {
+	case *FreeLeases, *ForceRelease, *Undeclare:
+		return
+	case *RevokeLease:
+		if c.Resume {
+			return
+		}
+	}
+	for _, e := range out.Events {
+		if before.isPostponed(e.Lease) && (e.Kind == EventHoldEnded || e.Kind == EventAbandoned) {
+			t.Fatalf("%T%+v caused %s, want no change to a postponed lease", c, c, describeEvent(e))
+		}
+	}
 }
 
 // checkEndedLeases checks what a command has done to the leases that ended before it, and adds those that it has ended.

@@ -92,7 +92,7 @@ func (m *Machine) recall(c *Recall) Result {
 func (m *Machine) endRecall(c *EndRecall, term uint64) Result {
 	n := m.note(c.Token)
 	a := m.hold(n.lease, "", c.Token)
-	if c.Term != term || a == nil || n.recall == nil || n.recall.ID != c.Recall {
+	if c.Term != term || a == nil || n.recall == nil || n.recall.ID != c.Recall || m.isPostponed(n.lease) {
 		return Result{}
 	}
 	m.enforcedRecall, m.by = n.recall, &Caller{Principal: n.recall.ByPrincipal} // attribute the end to the recaller

@@ -101,7 +101,7 @@ func (c *Acquire) level() Level {
 // level returns the lowest level that supports the revocation.
 func (c *RevokeLease) level() Level {
 	switch {
-	case c.Postpone:
+	case c.Postpone, c.Resume:
 		return LevelSteppedEnds
 	case c.Reason != "":
 		return LevelRevokeReasons

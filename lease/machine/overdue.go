@@ -44,7 +44,7 @@ func (m *Machine) markHolds(list []HoldMark) {
 
 func (m *Machine) expireHold(c *ExpireHold, term uint64) Result {
 	n := m.note(c.Token)
-	if c.Term != term || n.left == 0 {
+	if c.Term != term || n.left == 0 || m.isPostponed(n.lease) {
 		return Result{}
 	}
 	a, before := m.hold(n.lease, "", c.Token), len(m.events)

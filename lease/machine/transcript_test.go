@@ -107,7 +107,7 @@ func parse(t *testing.T, line string) Command {
 	case "grant-lease":
 		return &GrantLease{Request: RequestID(number("request")), TTL: Duration(number("ttl")), Owner: word("owner")}
 	case "revoke":
-		return &RevokeLease{Lease: LeaseID(number("lease")), By: word("by"), Postpone: word("postpone") != ""}
+		return &RevokeLease{Lease: LeaseID(number("lease")), By: word("by"), Postpone: word("postpone") != "", Resume: word("resume") != ""}
 	case "free":
 		return &FreeLeases{Leases: []LeaseID{LeaseID(number("lease"))}}
 	case "expire":

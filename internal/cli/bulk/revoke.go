@@ -134,8 +134,10 @@ func (b *Revocation) outlast(ctx context.Context) (context.Context, context.Canc
 
 // freePostponed is the second pass.
 func (b *Revocation) freePostponed(ctx context.Context) error {
+	request := b.Request
+	request.Resume = true
 	return each(ctx, b.postponed, func(ctx context.Context, id uint64) error {
-		if err := b.revoke(ctx, id, b.Request); !isGone(err) && !errors.Is(err, client.ErrDenied) {
+		if err := b.revoke(ctx, id, request); !isGone(err) && !errors.Is(err, client.ErrDenied) {
 			return err
 		}
 		return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/internal/cli/bulk"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 const batch = 512
@@ -156,6 +157,29 @@ func TestRing(t *testing.T) {
 		s.ring(20)
 		s.queueBystander("ring/0")
 		s.revoke(0)
+	})
+}
+
+// A program revokes its lease once it has lost it. That must not free its locks before the first pass has reached the others.
+func TestVictimsCleanUp(t *testing.T) {
+	play(t, func(s *scene) {
+		s.ring(5)
+		s.queueBystander("ring/0")
+		turn := make(chan struct{}, 1)
+		intercept := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			turn <- struct{}{}
+			defer func() { <-turn }()
+			err := invoke(ctx, method, req, reply, cc, opts...)
+			if r, ok := req.(*pb.RevokeRequest); ok && err == nil {
+				return errors.Join(s.victim.Admin().RevokeOwn(ctx, r.LeaseId), s.victim.Admin().Revoke(ctx, r.LeaseId, r.By))
+			}
+			return err
+		}
+		c := s.server.Client(s, client.WithUnary(), client.WithDialOptions(grpc.WithChainUnaryInterceptor(intercept)))
+		b := bulk.Revocation{Client: c, Timeout: 5 * time.Second}
+		if err := b.Run(s.Context(), c.Admin().LeasesOf(s.Context(), "victim", ""), math.MaxUint64); err != nil {
+			s.Fatal(err)
+		}
 	})
 }
 

@@ -4571,10 +4571,14 @@ type RevokeRequest struct {
 	// log. At most 512 bytes. Below feature level 12, the revocation takes effect without it.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// End the lease, but leave its holds and queue positions in place until a second call
-	// without this field, or for 30 seconds. To revoke several leases without granting one
+	// with resume, or for 30 seconds. To revoke several leases without granting one
 	// the locks of another, first revoke all of them in this way. Below feature level 15,
 	// the locks are freed at once.
-	Postpone      bool `protobuf:"varint,5,opt,name=postpone,proto3" json:"postpone,omitempty"`
+	Postpone bool `protobuf:"varint,5,opt,name=postpone,proto3" json:"postpone,omitempty"`
+	// Free the locks of a lease whose revocation was postponed. A call without this field
+	// leaves them in place, because a holder often revokes its lease after losing it.
+	// It is ignored together with postpone.
+	Resume        bool `protobuf:"varint,6,opt,name=resume,proto3" json:"resume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4640,6 +4644,13 @@ func (x *RevokeRequest) GetReason() string {
 func (x *RevokeRequest) GetPostpone() bool {
 	if x != nil {
 		return x.Postpone
+	}
+	return false
+}
+
+func (x *RevokeRequest) GetResume() bool {
+	if x != nil {
+		return x.Resume
 	}
 	return false
 }
@@ -8480,13 +8491,14 @@ const file_distlock_v1_distlock_proto_rawDesc = "" +
 	"\x05cause\x18\x03 \x01(\x0e2\x15.distlock.v1.EndCauseR\x05cause\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12!\n" +
 	"\fby_principal\x18\x05 \x01(\tR\vbyPrincipal\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x80\x01\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x98\x01\n" +
 	"\rRevokeRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x10\n" +
 	"\x03own\x18\x03 \x01(\bR\x03own\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1a\n" +
-	"\bpostpone\x18\x05 \x01(\bR\bpostpone\"\x10\n" +
+	"\bpostpone\x18\x05 \x01(\bR\bpostpone\x12\x16\n" +
+	"\x06resume\x18\x06 \x01(\bR\x06resume\"\x10\n" +
 	"\x0eRevokeResponse\"h\n" +
 	"\x0fGetLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12:\n" +

@@ -51,6 +51,7 @@ NEWER: Dict[str, Need] = {
     "RevokeRequest.own": Need(),  # the server may audit the revocation as forced
     "RevokeRequest.reason": Need(),  # the revocation takes effect without it
     "RevokeRequest.postpone": Need(),  # never sent
+    "RevokeRequest.resume": Need(),  # never sent
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "ExpectationsRequest": Need(),  # UNIMPLEMENTED

@@ -1184,18 +1184,20 @@ class Restored(_message.Message):
     def __init__(self, at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cluster_id: _Optional[str] = ..., backup_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., tokens_above: _Optional[int] = ..., grace_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class RevokeRequest(_message.Message):
-    __slots__ = ["by", "lease_id", "own", "postpone", "reason"]
+    __slots__ = ["by", "lease_id", "own", "postpone", "reason", "resume"]
     BY_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     OWN_FIELD_NUMBER: _ClassVar[int]
     POSTPONE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    RESUME_FIELD_NUMBER: _ClassVar[int]
     by: str
     lease_id: int
     own: bool
     postpone: bool
     reason: str
-    def __init__(self, lease_id: _Optional[int] = ..., by: _Optional[str] = ..., own: bool = ..., reason: _Optional[str] = ..., postpone: bool = ...) -> None: ...
+    resume: bool
+    def __init__(self, lease_id: _Optional[int] = ..., by: _Optional[str] = ..., own: bool = ..., reason: _Optional[str] = ..., postpone: bool = ..., resume: bool = ...) -> None: ...
 
 class RevokeResponse(_message.Message):
     __slots__ = []
