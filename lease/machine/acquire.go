@@ -92,7 +92,7 @@ func (m *Machine) acquire(c *Acquire) Result {
 	m.lastPosition++
 	var a *acquisition
 	if l == nil {
-		l = &lease{terms: m.terms.of(leaseTerms{c.Owner, c.TTL, m.by.Principal})}
+		l = &lease{terms: m.retainTerms(leaseTerms{c.Owner, c.TTL, m.by.Principal})}
 		l.acq.request = c.Request
 		m.makeLease(l)
 		a = &l.acq

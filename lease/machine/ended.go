@@ -130,7 +130,7 @@ func (m *Machine) markEnded(l *lease, req RequestID) {
 	case l.implicit() || req == 0 || req >= AnonymousRequest:
 	case m.level.IsRandom(req):
 		if m.memory.requestUnder(l.id, req) == nil {
-			who := m.handleOf(parties{principal: m.level.principalOfRandom(l)})
+			who := m.shareParties(parties{principal: m.level.principalOfRandom(l)})
 			m.remember(&tombstone{revision: m.revision, lease: l.id, request: req, cause: EndReleased, parties: who, at: m.stamp})
 		}
 	case req >= l.session.lowest:

@@ -13,7 +13,7 @@ func (m *Machine) grantLease(c *GrantLease) Result {
 	if c.Request != 0 {
 		if id, ok := m.leaseForRequest(m.by.Principal, c.Request); ok {
 			l := m.lease(id)
-			if l.implicit() || l.terms != m.terms.of(leaseTerms{c.Owner, c.TTL, l.principal()}) || !slices.Equal(l.session.metadata, c.Metadata) {
+			if l.implicit() || l.owner() != c.Owner || l.ttl() != c.TTL || !slices.Equal(l.session.metadata, c.Metadata) {
 				return refuse(Refusal{Reason: ReasonRequestMismatch, Lease: l.id})
 			}
 			m.unmark(l.id)
@@ -29,7 +29,7 @@ func (m *Machine) grantLease(c *GrantLease) Result {
 		}
 		return refuse(*r)
 	}
-	l := &lease{terms: m.terms.of(leaseTerms{c.Owner, c.TTL, m.by.Principal}), session: &session{
+	l := &lease{terms: m.retainTerms(leaseTerms{c.Owner, c.TTL, m.by.Principal}), session: &session{
 		request: c.Request, metadata: c.Metadata, after: fence.Token(m.minted),
 	}}
 	m.makeLease(l)
@@ -44,7 +44,7 @@ func (m *Machine) makeLease(l *lease) {
 	l.id, l.since = LeaseID(m.leaseIDs), m.stamp
 	m.index(l)
 	m.countLease(l, 1)
-	m.addLeaseBytes(l, 1)
+	m.bytes += l.bytes()
 	m.recordTTL(l.ttl())
 	m.emitLease(EventLeaseGranted, l).TTL = l.ttl()
 }
@@ -151,7 +151,8 @@ func (m *Machine) removeLease(l *lease) {
 		m.dropSpans(l.id, &session{spans: l.session.spans}, AnonymousRequest)
 	}
 	m.countLease(l, -1)
-	m.addLeaseBytes(l, -1)
+	m.bytes -= l.bytes()
+	m.releaseTerms(l.terms)
 }
 
 // closeLease reports the end of a lease, and returns its tombstone.

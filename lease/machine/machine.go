@@ -21,7 +21,6 @@ package machine
 import (
 	"cmp"
 	"slices"
-	"unique"
 
 	"github.com/tidwall/btree"
 
@@ -40,10 +39,11 @@ type Machine struct {
 	closed    map[grantKey][]string        // the locks whose minimum hold time a grant has started
 	usage     btree.Map[string, *usage]    // by principal, for those with leases or waiters
 	lastUsage *usage                       // the last entry used, which stays in usage even when empty; may be nil
-	terms     handleCache[leaseTerms]
-	parties   handleCache[parties]
 
-	termUses map[unique.Handle[leaseTerms]]int // live leases, by their terms
+	// Values that many records share; see intern.go.
+	terms       map[leaseTerms]*sharedTerms
+	unusedTerms *sharedTerms // the one entry of terms without a lease; may be nil
+	parties     map[parties]*parties
 
 	slotLists *btree.BTreeG[indexEntry] // acquisitions with a slot list, by lock and position; not part of a View
 
@@ -102,38 +102,17 @@ type state struct {
 // acquisition. An explicit lease is created by GrantLease and has a session.
 type lease struct {
 	id      LeaseID
-	terms   unique.Handle[leaseTerms]
+	terms   *sharedTerms
 	since   int64       // stamp of its grant
 	session *session    // nil for an implicit lease
 	acq     acquisition // implicit leases only
 }
 
-// leaseTerms are fields that many leases have in common.
-type leaseTerms struct {
-	owner     string
-	ttl       Duration
-	principal string // the owning principal; "" if created without one
-}
-
-// handleCache interns values and caches the last handle. The same value usually occurs many
-// times in a row, and interning costs as much as a table lookup.
-type handleCache[T comparable] struct {
-	value  T
-	handle unique.Handle[T]
-}
-
-func (l *handleCache[T]) of(value T) unique.Handle[T] {
-	if value != l.value || l.handle == (unique.Handle[T]{}) {
-		l.value, l.handle = value, unique.Make(value)
-	}
-	return l.handle
-}
-
-func (l *lease) owner() string  { return l.terms.Value().owner }
-func (l *lease) ttl() Duration  { return l.terms.Value().ttl }
+func (l *lease) owner() string  { return l.terms.owner }
+func (l *lease) ttl() Duration  { return l.terms.ttl }
 func (l *lease) implicit() bool { return l.session == nil }
 
-func (l *lease) principal() string { return l.terms.Value().principal }
+func (l *lease) principal() string { return l.terms.principal }
 
 // request returns the request that created the lease, or 0.
 func (l *lease) request() RequestID {
@@ -395,7 +374,8 @@ func NewAt(base uint64, level Level) *Machine {
 		implicit:  make(tokenSet),
 		requests:  make(map[RequestID]LeaseID),
 		closed:    make(map[grantKey][]string),
-		termUses:  make(map[unique.Handle[leaseTerms]]int),
+		terms:     make(map[leaseTerms]*sharedTerms),
+		parties:   make(map[parties]*parties),
 		slotLists: table(lessIndexEntry),
 		by:        &noCaller,
 	}
@@ -529,9 +509,9 @@ func (m *Machine) emitLock(kind EventKind, name string) *Event {
 
 // emitLease emits an event about a lease.
 func (m *Machine) emitLease(kind EventKind, l *lease) *Event {
-	e, terms := m.emit(kind), l.terms.Value()
+	e := m.emit(kind)
 	e.Lease, e.Request, e.Own = l.id, l.request(), l.implicit()
-	e.Owner, e.Principal = terms.owner, terms.principal
+	e.Owner, e.Principal = l.owner(), l.principal()
 	return e
 }
 

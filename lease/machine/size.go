@@ -52,19 +52,10 @@ func (m *state) totalBytes() int {
 		m.locks.Len()*lockBytes + m.acqs.Len()*acquisitionBytes + (m.notes.Len()+m.ending.Len())*noteBytes + entries*entryBytes
 }
 
-// addLeaseBytes counts a new (1) or ended (-1) lease. Leases share their terms, which count once.
-func (m *Machine) addLeaseBytes(l *lease, n int) {
-	m.bytes += n * (leaseBytes + l.session.bytes())
-	before := m.termUses[l.terms]
-	if before+n == 0 {
-		delete(m.termUses, l.terms)
-	} else {
-		m.termUses[l.terms] = before + n
-	}
-	if before == 0 || before+n == 0 {
-		m.bytes += n * (leaseTermsBytes + textBytes(l.owner(), l.principal()))
-	}
-}
+// bytes omits the lease's terms, which it may share with others.
+func (l *lease) bytes() int { return leaseBytes + l.session.bytes() }
+
+func (t *leaseTerms) bytes() int { return leaseTermsBytes + textBytes(t.owner, t.principal) }
 
 // bytes returns 0 if s is nil.
 func (s *session) bytes() int {
@@ -155,10 +146,10 @@ func (a *acquisition) namesToKeep() []string {
 	return a.names()
 }
 
-// restoreBytes computes the estimate for a machine that was read from a snapshot.
+// restoreBytes completes the estimate for a machine that was read from a snapshot.
 func (m *Machine) restoreBytes() {
 	for _, l := range m.eachLease {
-		m.addLeaseBytes(l, 1)
+		m.bytes += l.bytes()
 	}
 	for a := range m.eachAcquisition {
 		m.bytes += a.bytes()

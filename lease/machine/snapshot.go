@@ -3,7 +3,6 @@ package machine
 import (
 	"fmt"
 	"slices"
-	"unique"
 
 	"github.com/tidwall/btree"
 
@@ -374,7 +373,7 @@ func (m *state) encodeLease(e *encoder, _ LeaseID, l *lease) {
 func (m *Machine) decodeLease(d *decoder) *lease {
 	l := &lease{id: LeaseID(d.uint())}
 	ttl, owner, principal := Duration(d.int()), d.string(), m.level.decodePrincipal(d)
-	l.terms = unique.Make(leaseTerms{owner, ttl, principal})
+	l.terms = m.retainTerms(leaseTerms{owner, ttl, principal})
 	s := &session{metadata: d.metadata()}
 	l.since = d.int()
 	own, used := d.bools()
@@ -611,7 +610,7 @@ func (m *Machine) decodeTombstone(d *decoder) tombstone {
 	if m.level.storesReason(p.cause) {
 		who.reason = d.string()
 	}
-	p.parties = m.handleOf(who)
+	p.parties = m.shareParties(who)
 	return p
 }
 

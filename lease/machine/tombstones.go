@@ -3,7 +3,6 @@ package machine
 import (
 	"slices"
 	"sort"
-	"unique"
 
 	"github.com/tidwall/btree"
 
@@ -34,7 +33,7 @@ type tombstone struct {
 	token    fence.Token
 	names    []string // the hold's locks, unless they are omitted; see maxReleasedNames
 	cause    EndCause
-	parties  unique.Handle[parties] // access through attribution and partiesOf
+	parties  *parties // access through attribution and partiesOf
 	at       int64
 }
 
@@ -43,23 +42,15 @@ type parties struct{ principal, by, byPrincipal, reason string }
 
 // partiesOf returns the parties for a lease, or a hold under it, that the current command
 // ends.
-func (m *Machine) partiesOf(l *lease, by string) unique.Handle[parties] {
-	return m.handleOf(parties{l.principal(), by, m.by.Principal, m.endReason()})
-}
-
-// handleOf interns w. It returns the zero handle if w is empty.
-func (m *Machine) handleOf(w parties) (h unique.Handle[parties]) {
-	if w != (parties{}) {
-		h = m.parties.of(w)
-	}
-	return h
+func (m *Machine) partiesOf(l *lease, by string) *parties {
+	return m.shareParties(parties{l.principal(), by, m.by.Principal, m.endReason()})
 }
 
 func (p *tombstone) attribution() parties {
-	if p.parties == (unique.Handle[parties]{}) {
+	if p.parties == nil {
 		return parties{}
 	}
-	return p.parties.Value()
+	return *p.parties
 }
 
 func (p *tombstone) ended() *Ended {
@@ -156,7 +147,7 @@ func (m *memory) each(fn func(*tombstone) bool) {
 // rememberRequest records the end of a request whose lease was never created.
 func (m *Machine) rememberRequest(req RequestID) {
 	m.remember(&tombstone{
-		revision: m.revision, request: req, cause: EndReleased, parties: m.handleOf(parties{principal: m.by.Principal}), at: m.stamp,
+		revision: m.revision, request: req, cause: EndReleased, parties: m.shareParties(parties{principal: m.by.Principal}), at: m.stamp,
 	})
 }
 

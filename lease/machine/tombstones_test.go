@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"unique"
 
 	"github.com/distlock/distlock/fence"
 )
@@ -39,10 +38,10 @@ func TestMemoryIndexesMatchMaps(t *testing.T) {
 				p.lease, p.request = LeaseID(r.Uint64N(50)*step+1), RandomRequest+RequestID(r.Uint64N(100))
 			case 1: // one that never had a lease
 				p.lease, p.request = 0, RequestID(1+r.Uint64N(1<<40))
-				p.parties = unique.Make(parties{principal: principals[r.IntN(4)]})
+				p.parties = &parties{principal: principals[r.IntN(4)]}
 			default:
 				p.leaseEnd, p.token, p.request = true, fence.Token(id), RequestID(i)
-				p.parties = unique.Make(parties{principal: principals[r.IntN(4)]})
+				p.parties = &parties{principal: principals[r.IntN(4)]}
 			}
 			m.remember(&p)
 			if p.leaseEnd {

@@ -155,8 +155,9 @@ var allowedTestImports = map[string][]string{
 
 // machineImports lists everything that the state machine may import from other modules. None
 // of it can make replicas diverge. The random seed of hash/maphash affects where an item is
-// stored in a table, but never the result of a lookup.
-var machineImports = []string{"cmp", "errors", "fmt", "slices", "sort", "strings", "unique", "encoding/binary", "hash/maphash", "math/bits",
+// stored in a table, but never the result of a lookup. Packages unique and weak are missing on
+// purpose, because the garbage collector can block their calls.
+var machineImports = []string{"cmp", "errors", "fmt", "slices", "sort", "strings", "encoding/binary", "hash/maphash", "math/bits",
 	"github.com/tidwall/btree"}
 
 // guardImports lists what packages under fence may import besides the standard library. Every
