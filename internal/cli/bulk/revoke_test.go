@@ -17,7 +17,6 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
 	"github.com/distlock/distlock/internal/cli/bulk"
-	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 const batch = 512
@@ -170,13 +169,13 @@ func TestVictimsCleanUp(t *testing.T) {
 			turn <- struct{}{}
 			defer func() { <-turn }()
 			err := invoke(ctx, method, req, reply, cc, opts...)
-			if r, ok := req.(*pb.RevokeRequest); ok && err == nil {
-				return errors.Join(s.victim.Admin().RevokeOwn(ctx, r.LeaseId), s.victim.Admin().Revoke(ctx, r.LeaseId, r.By))
+			if r, ok := req.(interface{ GetLeaseId() uint64 }); ok && err == nil {
+				return errors.Join(s.victim.Admin().RevokeOwn(ctx, r.GetLeaseId()), s.victim.Admin().Revoke(ctx, r.GetLeaseId(), "ops"))
 			}
 			return err
 		}
 		c := s.server.Client(s, client.WithUnary(), client.WithDialOptions(grpc.WithChainUnaryInterceptor(intercept)))
-		b := bulk.Revocation{Client: c, Timeout: 5 * time.Second}
+		b := bulk.Revocation{Client: c, Request: client.RevokeRequest{By: "ops"}, Timeout: 5 * time.Second}
 		if err := b.Run(s.Context(), c.Admin().LeasesOf(s.Context(), "victim", ""), math.MaxUint64); err != nil {
 			s.Fatal(err)
 		}
