@@ -33,13 +33,7 @@ func (f *TLSFiles) config() (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := &tls.Config{RootCAs: m.Roots, MinVersion: tls.VersionTLS12}
-	if m.Pair != nil {
-		// Present the certificate even if the server lists other CAs, so that the server reports
-		// the mismatch. Without a certificate, the client would silently be anonymous.
-		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.Pair, nil }
-	}
-	return cfg, nil
+	return m.ClientConfig(), nil
 }
 
 // transportCredentials returns the credentials for new connections.

@@ -64,6 +64,17 @@ func (f Files) Read() (*Material, error) {
 	return m, nil
 }
 
+// ClientConfig returns the configuration for connecting to a server.
+func (m *Material) ClientConfig() *tls.Config {
+	cfg := &tls.Config{RootCAs: m.Roots, MinVersion: tls.VersionTLS12}
+	if m.Pair != nil {
+		// Present the certificate even if the server lists other CAs, so that the server reports
+		// the mismatch. Without a certificate, the client would silently be anonymous.
+		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return m.Pair, nil }
+	}
+	return cfg
+}
+
 // InTime returns an error if the certificate is expired or not yet valid at the given time, or if
 // none of the CAs is valid then.
 func (m *Material) InTime(now time.Time) error {

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"crypto/tls"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -19,10 +18,7 @@ func (b *bench) loadTLS() error {
 	if err != nil {
 		return err
 	}
-	b.tls = &tls.Config{RootCAs: m.Roots}
-	if m.Pair != nil {
-		b.tls.Certificates = []tls.Certificate{*m.Pair}
-	}
+	b.tls = m.ClientConfig()
 	return nil
 }
 
