@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"log"
 	"os"
 	"os/signal"
@@ -21,7 +22,10 @@ import (
 // queryTimeout ends a call on a dead connection, as after a database failover.
 const queryTimeout = 10 * time.Second
 
+var ttl = flag.Duration("ttl", client.DefaultTTL, "how long the tenants of a dead worker stay locked")
+
 func main() {
+	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx); !errors.Is(err, context.Canceled) {
@@ -112,7 +116,7 @@ func divide(ctx context.Context, db *pgxpool.Pool, locks *client.Client) error {
 			}
 		}
 		return nil
-	}, client.TTL(5*time.Second))
+	}, client.TTL(*ttl))
 }
 
 // publishNext publishes and removes a tenant's oldest message. A worker that dies before the commit
