@@ -138,10 +138,10 @@ type RevokeRequest struct {
 	// most 512 bytes. A cluster below feature level 12 revokes the lease without it.
 	Reason string
 	// Postpone leaves the lease's holds and queue positions in place until a second call with Resume, or
-	// for 30 seconds. To revoke several leases without granting one the locks of another, first revoke
-	// all of them in this way. A cluster below feature level 15 frees the locks at once.
+	// for 30 seconds. To revoke several leases without granting one the locks of another, first postpone
+	// all of them, and then resume all of them. A cluster below feature level 15 frees the locks at once.
 	Postpone bool
-	// Resume frees the locks of a lease whose revocation was postponed. It is ignored together with Postpone.
+	// Resume also frees what a call with Postpone has left in place. If both are set, Postpone applies.
 	Resume bool
 }
 

@@ -176,7 +176,7 @@ type RevokeLeaseRequest struct {
 	// Postpone ends the lease, but frees its holds and waits only at a second request with Resume, or after
 	// MaxPostponement. Both are dropped below machine.LevelSteppedEnds.
 	Postpone bool
-	Resume   bool // ignored together with Postpone
+	Resume   bool // ignored if Postpone is set
 }
 
 // KeepAliveRequest renews leases for a full TTL. Requests identifies implicit leases by

@@ -48,13 +48,16 @@ func leaseRevokeCommand() *cobra.Command {
 
 With filters, the command shows a preview and asks for confirmation. Without a
 terminal, it stops after the preview unless you pass --yes. It leaves leases
-that were created after the preview, and is safe to interrupt and to repeat.
-It frees no lock until it has ended every lease that could be granted one. The
-filters become part of the reason. Lock-delays and minimum hold times outlast
-the leases.
+that were created after the preview, and does not count those that end for
+another reason. The filters become part of the reason. Lock-delays and minimum
+hold times outlast the leases.
+
+It frees no lock until it has ended every lease that could be granted one, so
+let it finish. After Ctrl-C, the remaining leases may get the freed locks. If
+it is killed, the locks of the ended leases stay blocked for 30 seconds.
 
 A waiting 'distlock run' or 'lock acquire' exits with 75. The client libraries
-queue again under a new lease.`,
+queue again, unless they were waiting under an explicit lease.`,
 		Example: `  distlock lease revoke 7 --reason "host is dead"
   distlock lease revoke --principal cert:billing --reason "leak"
   distlock lease revoke --owner-prefix web-1: --yes`,

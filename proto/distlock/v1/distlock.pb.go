@@ -4571,13 +4571,12 @@ type RevokeRequest struct {
 	// log. At most 512 bytes. Below feature level 12, the revocation takes effect without it.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// End the lease, but leave its holds and queue positions in place until a second call
-	// with resume, or for 30 seconds. To revoke several leases without granting one
-	// the locks of another, first revoke all of them in this way. Below feature level 15,
-	// the locks are freed at once.
+	// with resume, or for 30 seconds, even beyond a maximum hold time or a recall's deadline.
+	// To revoke several leases without granting one the locks of another, first postpone all
+	// of them, and then resume all of them. Below feature level 15, the locks are freed at once.
 	Postpone bool `protobuf:"varint,5,opt,name=postpone,proto3" json:"postpone,omitempty"`
-	// Free the locks of a lease whose revocation was postponed. A call without this field
-	// leaves them in place, because a holder often revokes its lease after losing it.
-	// It is ignored together with postpone.
+	// Also free the holds and queue positions that a call with postpone has left in place.
+	// A plain revocation does not free them. If both fields are set, postpone applies.
 	Resume        bool `protobuf:"varint,6,opt,name=resume,proto3" json:"resume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
