@@ -37,7 +37,4 @@ var postconditions = map[string]string{
 	// Each waiter has joined the queue before the next command.
 	"distlock run ledger rates --owner bob -- true 2>/dev/null &": "distlock lock get rates | grep -q '^waits 1'",
 	"distlock run rates --owner carol -- true 2>/dev/null &":      "distlock lock get rates | grep -q '^waits 2'",
-
-	"distlock run ledger --owner settle -- distlock lock acquire rates --wait 10m >/dev/null 2>&1 &": "distlock lock get rates | grep -q ^waits",
-	"distlock run ledger --owner report -- true 2>/dev/null &":                                       "distlock lock get ledger | grep -q ^waits",
 }
