@@ -45,16 +45,17 @@ var allCommands = []Command{
 }
 
 func TestCodecRoundTrip(t *testing.T) {
-	isSet := map[string]bool{} // in any command, because some fields exclude each other
+	excludedBy := map[string]string{"Postpone": "Resume", "Resume": "Postpone"}
 	for _, c := range allCommands {
-		for field, value := range reflect.ValueOf(c).Elem().Fields() {
-			name := fmt.Sprintf("%T.%s", c, field.Name)
-			isSet[name] = isSet[name] || !value.IsZero()
-		}
-	}
-	for name := range isSet {
-		if !isSet[name] {
-			t.Errorf("%s is not set: the test does not cover it", name)
+		v := reflect.ValueOf(c).Elem()
+		for i := range v.NumField() {
+			name := v.Type().Field(i).Name
+			if other, ok := excludedBy[name]; ok && !v.FieldByName(other).IsZero() {
+				continue
+			}
+			if v.Field(i).IsZero() {
+				t.Errorf("%T.%s is not set: the test does not cover it", c, name)
+			}
 		}
 	}
 	want := Batch{Stamp: -5, Commands: allCommands}
