@@ -47,16 +47,21 @@ type oldClient struct{ language, program, flags string }
 
 // TestClientsOfReleases runs the client/conformance suite with each release's clients against a
 // server from this build. It uses that release's scenarios, because later ones test later fixes.
+//
+// The matrices, which FULL=1 adds, keep two CPUs busy while they check that renewals are on time.
+// Nothing else may run beside them.
 func TestClientsOfReleases(t *testing.T) {
-	t.Parallel() // its clients wait most of the time
+	if !full {
+		t.Parallel() // its clients wait most of the time
+	}
 	suite := filepath.Join(t.TempDir(), "suite")
 	run(t, ".", "go", "test", "-tags", "full", "-c", "-o", suite, root+"/client/conformance")
 	conform := func(t *testing.T, c oldClient, scenariosOf string, skips map[string]string) {
-		t.Parallel()
 		args := append(strings.Fields(c.flags), "-test.run", "^TestConformance$", "-test.parallel", "6", "-program", c.program)
 		skipped := slices.Sorted(maps.Keys(skips))
 		if !full || c.language == "Go" { // the matrices are slow, and the Go program cannot share its process among their cases
 			skipped = append(skipped, "shared")
+			t.Parallel()
 		}
 		if len(skipped) > 0 {
 			args = append(args, "-test.skip", "^TestConformance$/^("+strings.Join(skipped, "|")+")$")
