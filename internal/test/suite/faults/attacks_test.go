@@ -32,6 +32,10 @@ import (
 // attackers is the number of concurrent attacking connections.
 const attackers = 8
 
+// attackerBuffer is the size of an attacker's send buffer. Filling the default of several MiB with small
+// frames takes many seconds of CPU time, which would slow the legitimate client without involving the server.
+const attackerBuffer = 64 << 10
+
 // attackEnv makes the test binary run one kind of attack instead of the tests.
 const attackEnv = "DISTLOCK_E2E_ATTACK"
 
@@ -313,6 +317,7 @@ func attack(address, kind string) error {
 						time.Sleep(10 * time.Millisecond)
 						continue
 					}
+					c.Conn.(*net.TCPConn).SetWriteBuffer(attackerBuffer)
 					go io.Copy(io.Discard, c.Conn) // until it is closed
 					k.run(c)
 					c.Close()
@@ -446,8 +451,9 @@ type attackResult struct {
 
 // runAttack measures throughput before and during an attack, for at least span. The attacking
 // process gets only idle CPU time, because real attackers would run on their own machines.
-func runAttack(t *testing.T, srv *process.Server, kind attackKind, span time.Duration) (r attackResult) {
+func runAttack(t *testing.T, kind attackKind, span time.Duration) (r attackResult) {
 	t.Helper()
+	srv := process.StartServer(t, "--data-dir", t.TempDir(), "--max-calls", "10000")
 	victim := srv.Client()
 	createLargeListing(t, t.Context(), victim)
 	held, err := victim.Acquire(t.Context(), "held", client.TTL(time.Minute))
@@ -497,23 +503,39 @@ func runAttack(t *testing.T, srv *process.Server, kind attackKind, span time.Dur
 // Each kind of attack is one seed. A run without -explore runs only the first and does not check the
 // measurements. The test is not parallel because it measures throughput.
 func TestAttacks(t *testing.T) {
-	seeds, span := 1, time.Duration(0)
-	if explore.Long() {
-		seeds, span = len(attackKinds), 2*time.Second
+	if !explore.Long() {
+		runAttack(t, attackKinds[0], 0)
+		return
 	}
-	for seed := range explore.Seeds(t, seeds) {
+	for seed := range explore.Seeds(t, len(attackKinds)) {
 		kind := attackKinds[(seed-1)%uint64(len(attackKinds))]
-		t.Run(kind.name, func(t *testing.T) {
-			r := runAttack(t, process.StartServer(t, "--data-dir", t.TempDir(), "--max-calls", "10000"), kind, span)
-			t.Logf("%s: the legitimate client kept %.2f of %.0f pairs per second; the server used %d MiB", kind.name, r.attacked/r.alone, r.alone, r.memory)
-			least := 0.5
-			if slices.Contains(saturating, kind.name) {
-				least = 0.1
-			}
-			if explore.Long() && (r.attacked < least*r.alone || r.memory > 1024) {
-				t.Errorf("want at least %.2f of the throughput and at most 1 GiB of memory", least)
-			}
-		})
+		t.Run(kind.name, func(t *testing.T) { checkAttack(t, kind) })
+	}
+}
+
+// checkAttack judges the throughput by the median of three rounds, because a machine's speed can
+// change during one. The third round is omitted if the first two agree.
+func checkAttack(t *testing.T, kind attackKind) {
+	least := 0.5
+	if slices.Contains(saturating, kind.name) {
+		least = 0.1
+	}
+	var fast, slow int
+	for fast < 2 && slow < 2 && !t.Failed() {
+		var r attackResult
+		t.Run("round", func(t *testing.T) { r = runAttack(t, kind, 2*time.Second) }) // its server stops with the subtest
+		t.Logf("%s: the legitimate client kept %.2f of %.0f pairs per second; the server used %d MiB", kind.name, r.attacked/r.alone, r.alone, r.memory)
+		if r.memory > 1024 {
+			t.Error("want at most 1 GiB of memory")
+		}
+		if r.attacked >= least*r.alone {
+			fast++
+		} else {
+			slow++
+		}
+	}
+	if slow == 2 {
+		t.Errorf("want at least %.2f of the throughput", least)
 	}
 }
 
