@@ -272,6 +272,20 @@ type attackKind struct {
 	run  func(*http2test.Conn) error
 }
 
+// resetsCalls reports whether the attack starts calls and cancels them.
+func (k attackKind) resetsCalls() bool { return strings.HasPrefix(k.name, "resets") }
+
+// minThroughput returns the share of its throughput that a legitimate client must keep.
+func (k attackKind) minThroughput() float64 {
+	switch {
+	case slices.Contains(saturating, k.name):
+		return 0.1
+	case k.resetsCalls(): // the rate limit still admits at least 1,000 calls per second on each connection
+		return 1.0 / 3
+	}
+	return 0.5
+}
+
 const flooding, renewing = "a flood", "renewals of the same leases"
 
 // saturating lists the attacks that keep the CPUs busy with complete requests or new connections.
@@ -485,7 +499,7 @@ func runAttack(t *testing.T, kind attackKind, span time.Duration) (r attackResul
 	defer cmd.Process.Kill()
 	// Let the attackers exhaust their burst allowance. That takes longer with resets, because each one follows a call.
 	throughput(4 * span)
-	if strings.HasPrefix(kind.name, "resets") {
+	if kind.resetsCalls() {
 		throughput(8 * span)
 	}
 	r.attacked = throughput(span)
@@ -497,8 +511,7 @@ func runAttack(t *testing.T, kind attackKind, span time.Duration) (r attackResul
 }
 
 // TestAttacks runs the attacks that a single peer can mount with very cheap messages. A legitimate
-// client must keep half its throughput (a tenth if the attack saturates the server), and the
-// server's memory must stay bounded.
+// client must keep the attack's minThroughput, and the server's memory must stay bounded.
 //
 // Each kind of attack is one seed. A run without -explore runs only the first and does not check the
 // measurements. The test is not parallel because it measures throughput.
@@ -516,10 +529,7 @@ func TestAttacks(t *testing.T) {
 // checkAttack judges the throughput by the median of three rounds, because a machine's speed can
 // change during one. The third round is omitted if the first two agree.
 func checkAttack(t *testing.T, kind attackKind) {
-	least := 0.5
-	if slices.Contains(saturating, kind.name) {
-		least = 0.1
-	}
+	least := kind.minThroughput()
 	var fast, slow int
 	for fast < 2 && slow < 2 && !t.Failed() {
 		var r attackResult
