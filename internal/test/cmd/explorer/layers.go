@@ -44,6 +44,8 @@ const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
 
 // layers lists every exploration.
 var layers = append([]layer{
+	// First, check that the tests can find bugs at all.
+	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/cmd/mutants -within $TIME"},
 	// In virtual time: seeds replay exactly.
 	test("simulation", 20, time.Minute, "internal/test/suite/simulation", "TestSeeds"),
 	test("simulation five", 8, time.Minute, "internal/test/suite/simulation", "TestFiveMembers"),
@@ -77,7 +79,6 @@ var layers = append([]layer{
 	test("soak", 8, 3*time.Minute, "internal/test/suite/faults", "TestSoak"),
 	test("hostile", 8, 5*time.Minute, "internal/test/suite/faults", "TestAttacks|TestAttackHTTP"),
 	{"upgrade", 3, 3 * time.Minute, "make upgrade-test"},
-	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/cmd/mutants -within $TIME"},
 }, fuzzers()...)
 
 // fuzzers returns a layer for every fuzz test.
