@@ -164,7 +164,14 @@ func (l *loop) renew(id ID, received time.Duration) KeepAlive {
 	}
 	k := KeepAlive{Lease: id, TTL: t.span}
 	if _, lossy := l.expiry.lossy[id]; lossy {
-		l.m.store.Read(func(s *machine.Machine) { k.Lost, k.LostCount = s.Losses(id) })
+		l.m.store.Read(func(s *machine.Machine) {
+			// The store may be ahead of the loop, and it forgets the losses of a lease that has ended.
+			if _, live := s.TTL(id); !live {
+				k = KeepAlive{Lease: id, Err: s.LeaseGone(id)}
+				return
+			}
+			k.Lost, k.LostCount = s.Losses(id)
+		})
 	}
 	return k
 }
