@@ -41,30 +41,32 @@ func (k *keepAliveTask) onSchedule(l *loop) bool {
 
 // renewAll renews the leases and fills in the reply.
 func (k *keepAliveTask) renewAll(l *loop, r *Reply) {
-	kept := &KeptAlive{}
-	kept.Leases, kept.Requests = slices.Grow(kept.Leases, len(k.Leases)), slices.Grow(kept.Requests, len(k.Requests))
-	foreign, withheld := l.foreignLeases(&k.Caller, k.Leases), 0
-	for _, id := range k.Leases {
+	kept := &KeptAlive{Leases: k.readLeases(l)}
+	kept.Requests = slices.Grow(kept.Requests, len(k.Requests))
+	withheld := 0
+	for i, id := range k.Leases {
 		if len(kept.Recalls[id]) > maxDetailedRecalls { // each repetition would multiply the work and the response
 			r.Err = invalid("lease_ids", "must not repeat lease %d, because many of its holds are ending", id)
 			return
 		}
-		one := KeepAlive{Lease: id}
-		if foreign[id] {
-			one.Err = &Refusal{Reason: machine.ReasonNotOwner, Lease: id}
-		} else if one.Err = k.rejectOldClient(l, id); one.Err != nil {
+		one := &kept.Leases[i]
+		if one.Err != nil {
+			kept.Gone++
+			continue
+		}
+		if one.Err = k.rejectOldClient(l, id); one.Err != nil {
 			withheld++
 		} else {
-			one = l.renew(id, k.received)
-			l.reportEnds(kept, &one, k.received)
+			one.TTL, one.Err = l.renew(id, k.received)
+			l.reportEnds(kept, one, k.received)
 			if t := l.leases[id]; t != nil && k.port != nil {
 				t.port = k.port.number
 			}
 		}
 		if one.Err != nil {
+			one.Lost, one.LostCount = nil, 0
 			kept.Gone++
 		}
-		kept.Leases = append(kept.Leases, one)
 	}
 	for _, id := range k.Requests {
 		kept.Requests = append(kept.Requests, l.renewWaiting(kept, k.Caller.Principal, id, k.received))
@@ -102,10 +104,9 @@ func (k *keepAliveTask) clearMarks(l *loop) bool {
 			marked = append(marked, id)
 		}
 	}
-	foreign := l.foreignLeases(&k.Caller, k.Leases)
-	for _, id := range k.Leases {
-		switch {
-		case foreign[id]:
+	for _, one := range k.readLeases(l) {
+		switch id := one.Lease; {
+		case one.Err != nil:
 		case k.rejectOldClient(l, id) != nil:
 			refused = append(refused, id)
 		default:
@@ -144,55 +145,35 @@ func (k *keepAliveTask) rejectOldClient(l *loop, id ID) error {
 	return nil
 }
 
-// renew renews one lease, counting from received.
-func (l *loop) renew(id ID, received time.Duration) KeepAlive {
-	t := l.leases[id]
-	if t == nil {
-		var gone *Refusal
-		l.m.store.Read(func(s *machine.Machine) {
-			if _, live := s.TTL(id); !live {
-				gone = s.LeaseGone(id)
-			}
-		})
-		if gone == nil { // its grant is applied, but the loop has not seen the event yet
-			return KeepAlive{Lease: id, Err: ErrOutcomeUnknown}
-		}
-		return KeepAlive{Lease: id, Err: gone}
-	}
-	if !l.extendLease(t, received) {
-		return KeepAlive{Lease: id, Err: &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.m.clock.Now().UnixNano()}}}
-	}
-	k := KeepAlive{Lease: id, TTL: t.span}
-	if _, lossy := l.expiry.lossy[id]; lossy {
-		l.m.store.Read(func(s *machine.Machine) {
-			// The store may be ahead of the loop, and it forgets the losses of a lease that has ended.
-			if _, live := s.TTL(id); !live {
-				k = KeepAlive{Lease: id, Err: s.LeaseGone(id)}
-				return
-			}
-			k.Lost, k.LostCount = s.Losses(id)
-		})
-	}
-	return k
-}
-
-// foreignLeases returns the leases that the caller may not renew, because they belong
-// to another principal.
-func (l *loop) foreignLeases(by *Caller, leases []ID) (foreign map[ID]bool) {
-	if !l.m.store.Level().HasPrincipals() {
-		return nil
-	}
+// readLeases returns, for each lease, its lost holds or the reason why the caller cannot renew it.
+// The store may be ahead of the loop, and it forgets the principal and the losses of a lease that
+// has ended. A lease's timer therefore does not show that it is live.
+func (k *keepAliveTask) readLeases(l *loop) (list []KeepAlive) {
+	list = slices.Grow(list, len(k.Leases))
 	l.m.store.Read(func(s *machine.Machine) {
-		for _, id := range leases {
-			if !s.Owns(by, id) {
-				if foreign == nil {
-					foreign = make(map[ID]bool)
-				}
-				foreign[id] = true
+		for _, id := range k.Leases {
+			one := KeepAlive{Lease: id}
+			if refusal := s.CheckRenewal(&k.Caller, id); refusal != nil {
+				one.Err = refusal
+			} else if _, lossy := l.expiry.lossy[id]; lossy {
+				one.Lost, one.LostCount = s.Losses(id)
 			}
+			list = append(list, one)
 		}
 	})
-	return foreign
+	return list
+}
+
+// renew renews a lease that is live in the store, counting from received, and returns its TTL.
+func (l *loop) renew(id ID, received time.Duration) (time.Duration, error) {
+	t := l.leases[id]
+	if t == nil { // its grant is applied, but the loop has not seen the event yet
+		return 0, ErrOutcomeUnknown
+	}
+	if !l.extendLease(t, received) {
+		return 0, &Refusal{Reason: machine.ReasonLeaseEnded, Lease: id, Ended: &machine.Ended{Cause: machine.EndExpired, At: l.m.clock.Now().UnixNano()}}
+	}
+	return t.span, nil
 }
 
 // renewWaiting renews an acquisition's implicit lease.
@@ -208,7 +189,8 @@ func (l *loop) renewWaiting(response *KeptAlive, principal string, request Reque
 	if !known {
 		return k
 	}
-	kept := l.renew(found.Lease, received)
+	kept := KeepAlive{Lease: found.Lease}
+	kept.TTL, kept.Err = l.renew(found.Lease, received)
 	l.reportEnds(response, &kept, received)
 	if kept.Err != nil {
 		k.Err = kept.Err

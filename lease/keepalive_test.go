@@ -41,18 +41,52 @@ func TestRenewalDuringRevocation(t *testing.T) {
 					t.Fatalf("before the revocation: %+v, %v; want one lost hold", k, err)
 				}
 
-				l.holding(true, false)
-				revoked := background(func() (Reply, error) { return r.Do(t.Context(), &RevokeLeaseRequest{Lease: id}) })
-				p := l.nextBatch()
-				outcome := l.store.Apply(p.batch)
+				finish := beginRevocation(r, l, id)
 				if k, err := r.renewal(id); reason(err) != machine.ReasonLeaseEnded {
 					t.Errorf("during the revocation: %+v, %v; want an ended lease", k, err)
 				}
-				p.done(outcome, nil)
-				if result := <-revoked; result.err != nil {
-					t.Error(result.err)
-				}
+				finish()
 			})
 		})
+	}
+}
+
+// TestForeignRenewalDuringRevocation checks that another principal cannot renew a lease whose owner
+// the store has just forgotten. That would also divert the report of its loss.
+func TestForeignRenewalDuringRevocation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, l := startScript(t)
+		defer r.stop()
+		owner, other := r.NewPort(100, NewShare(100, 1000)), r.NewPort(100, NewShare(100, 1000))
+		defer owner.Close(false)
+		defer other.Close(false)
+		submit(t, owner, func(b *Batch) { b.GrantLease(1, GrantLeaseRequest{Caller: alice, TTL: time.Minute}) })
+		got, _ := replies(t, owner)
+		id := got[1].Lease
+
+		finish := beginRevocation(r, l, id)
+		submit(t, other, func(b *Batch) { b.Add(1, &KeepAliveRequest{Caller: bob, Leases: []ID{id}}) })
+		got, _ = replies(t, other)
+		if k := got[1].KeptAlive.Leases[0]; reason(k.Err) != machine.ReasonLeaseEnded {
+			t.Errorf("got %+v, want an ended lease", k)
+		}
+		finish()
+		if _, losses := replies(t, owner); len(losses) != 1 {
+			t.Errorf("the owner was told of %d losses, want 1", len(losses))
+		}
+	})
+}
+
+// beginRevocation applies a lease's revocation to the store. The loop sees it only when finish is called.
+func beginRevocation(r *rig, l *script, id ID) (finish func()) {
+	l.holding(true, false)
+	revoked := background(func() (Reply, error) { return r.Do(r.t.Context(), &RevokeLeaseRequest{Caller: admin, Lease: id}) })
+	p := l.nextBatch()
+	outcome := l.store.Apply(p.batch)
+	return func() {
+		p.done(outcome, nil)
+		if result := <-revoked; result.err != nil {
+			r.t.Error(result.err)
+		}
 	}
 }

@@ -64,10 +64,22 @@ func (c *Caller) mayForce(names []string) bool {
 }
 
 // Owns reports whether a caller may use a lease without force: the caller created it, it is
-// unclaimed, or it has ended. The manager checks this for renewals, which are not commands.
+// unclaimed, or it has ended.
 func (m *state) Owns(by *Caller, id LeaseID) bool {
 	l := m.lease(id)
 	return l == nil || l.usableBy(by)
+}
+
+// CheckRenewal returns why a caller cannot renew a lease, or nil if it can. The manager checks this,
+// because renewals are not commands.
+func (m *Machine) CheckRenewal(by *Caller, id LeaseID) *Refusal {
+	switch l := m.lease(id); {
+	case l == nil:
+		return m.LeaseGone(id)
+	case m.level.HasPrincipals() && !l.usableBy(by):
+		return &Refusal{Reason: ReasonNotOwner, Lease: id}
+	}
+	return nil
 }
 
 // unclaimed reports whether a principal is missing or anonymous. Any caller without Apart may
