@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock/fence"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // Admin provides operator commands. They act on the cluster, or on any lease or hold
@@ -119,8 +120,13 @@ func goneError(p *pb.Problem) error {
 	e := &Error{Reason: p.GetReason(), Code: codes.NotFound}
 	e.setProblem(p)
 	lost := &LostError{Cause: e.Cause, By: e.By, ByPrincipal: e.ByPrincipal, Reason: e.ReasonGiven, LeaseID: e.LeaseID}
-	if e.Message = lost.Error(); e.Cause == "" {
+	switch {
+	case e.Reason == reason.NotOwner:
+		e.Message = fmt.Sprintf("lease %d belongs to another principal: renew it with the credentials that created it", e.LeaseID)
+	case e.Cause == "":
 		e.Message = fmt.Sprintf("lease %d not found", e.LeaseID)
+	default:
+		e.Message = lost.Error()
 	}
 	return e
 }
