@@ -1,11 +1,13 @@
 package exampletest
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -78,13 +80,13 @@ func (s *Server) startAndFreezeHolder(t *testing.T, e Example) *run {
 	if e.Working != "" {
 		r := s.start(t, e)
 		r.await("print "+e.Working, func() bool { return r.printed(e.Working) })
-		r.signal(syscall.SIGSTOP)
+		r.freeze()
 		return r
 	}
 	holder := s.acquire(t, e.Lock)
 	r := s.start(t, e)
 	r.await("wait for the lock", r.isWaiting)
-	r.signal(syscall.SIGSTOP)
+	r.freeze()
 	check(t, holder.Release(t.Context()))
 	return r
 }
@@ -138,6 +140,31 @@ func (r *run) signal(signal syscall.Signal) {
 	if !r.hasExited() {
 		syscall.Kill(-r.cmd.Process.Pid, signal)
 	}
+}
+
+// freeze sends SIGSTOP and waits until it has taken effect. The kernel gives the signal to one thread of each
+// process, and the other threads keep running until that one is scheduled.
+func (r *run) freeze() {
+	r.t.Helper()
+	r.signal(syscall.SIGSTOP)
+	r.await("freeze", r.isFrozen)
+}
+
+// isFrozen reports whether the example's multithreaded processes have stopped. A single thread cannot outrun its
+// signal, and may never appear as stopped: it can be a zombie, or a shell that waits in vfork for a stopped child.
+func (r *run) isFrozen() bool {
+	processes, err := exec.Command("ps", "-e", "-o", "pgid=,nlwp=,state=").Output()
+	check(r.t, err)
+	for line := range strings.Lines(string(processes)) {
+		var group, threads int
+		var state string
+		_, err := fmt.Sscan(line, &group, &threads, &state)
+		check(r.t, err)
+		if group == r.cmd.Process.Pid && threads > 1 && state != "T" {
+			return false
+		}
+	}
+	return true
 }
 
 // kill ends the example and revokes its leases, so that the next run need not wait for them to expire.
