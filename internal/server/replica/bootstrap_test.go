@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -8,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	wal "github.com/hashicorp/raft-wal"
 
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/lease"
@@ -65,7 +65,7 @@ func TestKilledInBootstrap(t *testing.T) {
 // breakingLog is a log store that breaks on the nth call to LastIndex.
 type breakingLog struct {
 	raft.LogStore
-	wal *wal.WAL
+	wal io.Closer
 	in  int
 }
 
@@ -88,7 +88,7 @@ func TestFailedWriteInBootstrap(t *testing.T) {
 				var r *Replica
 				r, err = Open(Config{
 					Dir: filepath.Join(t.TempDir(), "data"), NodeID: "n1", Store: lease.NewStore(0), SegmentSize: 1 << 20,
-					WrapLog: func(l raft.LogStore) raft.LogStore { return &breakingLog{l, l.(*wal.WAL), in} },
+					WrapLog: func(l raft.LogStore) raft.LogStore { return &breakingLog{l, l.(io.Closer), in} },
 				})
 				if err == nil {
 					r.Close()

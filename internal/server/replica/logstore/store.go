@@ -81,7 +81,7 @@ type Store struct {
 	failures
 	votes      votes
 	raftExited chan struct{}
-	wal        *wal.WAL
+	wal        closeSafeWAL
 	meta       metaStore
 	Snapshots  raft.SnapshotStore
 	synced     func(time.Duration)
@@ -127,12 +127,12 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 	d.snapshotsDir, d.snapshotFailed = filepath.Join(cfg.Dir, datadir.SnapshotsDir), cfg.SnapshotFailed
 	d.snapshot.Store(&snapshot)
 	d.failures.fail, d.failures.logger, d.meta.failures = fail, cfg.Logger, &d.failures
-	d.wal, err = openWAL(cfg, &d.meta, d.ends.setNewest)
+	d.wal.walStore, err = openWAL(cfg, &d.meta, d.ends.setNewest)
 	if err != nil {
 		d.meta.Close()
 		return nil, err
 	}
-	d.LogStore = d.wal
+	d.LogStore = &d.wal
 	entries, err := d.check(cfg.Dir, snapshot.Index)
 	if err != nil {
 		d.wal.Close()
@@ -142,7 +142,7 @@ func Open(cfg Config, fail func(error)) (*Store, error) {
 		d.written.Store(max(d.written.Load(), cfg.SnapshotBytes))
 	}
 	if cfg.WrapLog != nil {
-		d.LogStore = cfg.WrapLog(d.wal)
+		d.LogStore = cfg.WrapLog(d.LogStore)
 	}
 	files, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, Kept, Quiet(cfg.Logger.Named("snapshot")))
 	var list []*raft.SnapshotMeta
