@@ -34,7 +34,7 @@ func grpcRequest(kind string, m proto.Message) request {
 	return r
 }
 
-// lateResponses withholds single responses, while all others pass.
+// lateResponses withholds single responses and the retries of a late grant, while all others pass.
 type lateResponses struct {
 	mu      sync.Mutex
 	pending []*lateResponse // not delivered yet, oldest first
@@ -90,9 +90,16 @@ func (ls *lateResponses) take(r request) *lateResponse {
 		return l
 	}
 	for _, l := range ls.pending {
-		if !l.taken && l.matches(r) {
+		if !l.matches(r) {
+			continue
+		}
+		if !l.taken {
 			l.taken = true
 			close(l.withheld)
+			return l
+		}
+		// A client may retry at any time. If a retry returned the lease, the client would renew it.
+		if r.kind == "grant" {
 			return l
 		}
 	}
