@@ -50,42 +50,51 @@ function fill(node, properties, children) {
   return node;
 }
 
-const nodes = (children, unsafe = inText) => children.flat(Infinity).filter(c => c !== undefined && c !== null && c !== false && c !== '')
-  .map(c => c instanceof Node ? c : document.createTextNode(String(c).replace(unsafe, escaped)));
+/**
+ * Flattens children into nodes, and records each node's position in the nested arrays. Empty
+ * children count too, so that an optional child does not change the positions of its siblings.
+ * @type {(children: unknown[], unsafe?: RegExp, path?: string) => Node[]}
+ */
+function nodes(children, unsafe = inText, path = '') {
+  return children.flatMap((child, index) => {
+    if (child === undefined || child === null || child === false || child === '') return [];
+    const position = `${path}/${index}`;
+    if (Array.isArray(child)) return nodes(child, unsafe, position);
+    const node = child instanceof Node ? child : document.createTextNode(String(child).replace(unsafe, escaped));
+    node.position = position;
+    return node;
+  });
+}
 
 /** Patches the children of parent to match the given ones. */
 export function render(parent, ...children) {
-  const wanted = nodes(children);
-  const keys = new Set(wanted.map(w => w.key));
-  const keyed = new Map();
-  for (const node of [...parent.childNodes]) {
-    if (node.key === undefined) continue;
-    if (keys.has(node.key)) keyed.set(node.key, node);
-    else node.remove();
-  }
-  let at = parent.firstChild;
-  for (const want of wanted) {
-    const have = want.key === undefined ? at : keyed.get(want.key);
-    if (!have || !canPatch(have, want)) {
-      parent.insertBefore(want, at);
-      continue;
-    }
-    while (at !== have && at.key === undefined) { // moving have in front of obsolete nodes would drop its focus
-      at = at.nextSibling;
-      at.previousSibling.remove();
-    }
-    if (have === at) at = at.nextSibling;
-    else parent.insertBefore(have, at);
-    patch(have, want);
-  }
-  while (at) {
-    const next = at.nextSibling;
-    at.remove();
-    at = next;
-  }
+  patchChildren(parent, nodes(children));
 }
 
-const canPatch = (a, b) => a.nodeName === b.nodeName && a.key === b.key;
+/** Indexes siblings by tag and key, or by tag and position if they have no key. @type {(siblings: Iterable<Node>) => Map<string, Node>} */
+function byIdentity(siblings) {
+  const index = new Map();
+  for (const node of siblings) {
+    let id = `${node.nodeName} ${node.key ?? node.position}`;
+    while (index.has(id)) id += '+'; // nodes with the same key match in order
+    index.set(id, node);
+  }
+  return index;
+}
+
+/** @type {(parent: Node, children: Iterable<Node>) => void} */
+function patchChildren(parent, children) {
+  const existing = byIdentity(parent.childNodes), wanted = byIdentity(children);
+  // Obsolete nodes go first, because moving a node in front of them would drop its focus.
+  for (const [id, node] of existing) if (!wanted.has(id)) node.remove();
+  let at = parent.firstChild;
+  for (const [id, want] of wanted) {
+    const have = existing.get(id);
+    if (have === at) at = at.nextSibling;
+    else parent.insertBefore(have ?? want, at);
+    if (have) patch(have, want);
+  }
+}
 
 function patch(have, want) {
   if (have.nodeType === Node.TEXT_NODE) {
@@ -103,5 +112,5 @@ function patch(have, want) {
     if (have.value !== want.value) have.value = want.value;
     have.checked = want.checked;
   }
-  render(have, ...want.childNodes);
+  patchChildren(have, want.childNodes);
 }

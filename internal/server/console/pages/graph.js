@@ -92,16 +92,16 @@ function arrow({ from, to, verb }, side) {
 /** The accessible description states the node's edges. @type {(node: GraphNode, box: Box) => Node} */
 function drawNode({ kind, text, detail, href, edges }, { x, y, width, height, lines, details }) {
   const description = [detail, ...[...edges].map(([target, verb]) => `${verb} ${visible(target.text)}`)].filter(Boolean).join(', ');
-  return draw(href ? 'a' : 'g', { href, class: `node ${kind}`, role: !href && 'img', 'aria-description': description },
+  return draw(href ? 'a' : 'g', { key: href, href, class: `node ${kind}`, role: !href && 'img', 'aria-description': description },
     draw('title', {}, visible(text)), draw('rect', { x, y, width, height, rx: 6 }),
     [...lines, ...details].map((line, i) => draw('text', { x: x + width / 2, y: y + 20 + i * lineHeight, class: i >= lines.length && 'detail' }, line)));
 }
 
 /** Places a node's button at the bottom of its box. @type {(node: GraphNode, box: Box) => Node} */
-function drawButton({ button, text }, box) {
+function drawButton({ button, culprit, text }, box) {
   button.setAttribute('aria-description', visible(text));
   const y = box.y + box.height - buttonHeight - 4;
-  return draw('foreignObject', { x: center(box) - buttonWidth / 2, y, width: buttonWidth, height: buttonHeight }, button);
+  return draw('foreignObject', { key: culprit.token, x: center(box) - buttonWidth / 2, y, width: buttonWidth, height: buttonHeight }, button);
 }
 
 /** @type {(nodes: GraphNode[]) => Node} */

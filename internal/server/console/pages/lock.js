@@ -80,7 +80,7 @@ export function lock(app, { name, ...query }) {
               holders(app, lock, leases, waits.explanation)),
             lock.waiterCount > 0 && section(`Waiters (${count(lock.waiterCount)})`, queue(lock, waits.explanation))),
           lock.waiterCount > 0 && section('Wait-for graph', waitGraph(app, waits, leases))),
-        h('section', { key: 'timeline', class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)), // the key preserves its focus
+        h('section', { class: 'timeline' }, h('h2', {}, 'Timeline'), timeline.render(lock)),
         recent.length > 0 && section('Recent events', history(recent)),
       ];
     },

@@ -89,7 +89,7 @@ export function filters(view, filter, fields) {
 }
 
 /** Renders [label, value] pairs as a description list. */
-export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).map(([name, what]) => h('div', {}, h('dt', {}, name), h('dd', {}, what))));
+export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).map(([name, what]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, what))));
 
 export const metadata = values => Object.entries(values ?? {}).map(([k, v]) => h('span', { class: 'pair' }, h('b', {}, bdi(k)), ' ', bdi(v)));
 
