@@ -79,7 +79,7 @@ func TestOverviewWithoutExpectations(t *testing.T) {
 	}
 	const red = `(red => [...document.querySelectorAll('main *')].filter(e => getComputedStyle(e).color === red).length)('rgb(179, 38, 30)')`
 	p.waitFor(red + " === 0")
-	p.do(chromedp.Click(".failures .name button"))
+	p.do(click(".failures .name button"))
 	p.waitForAll(".failures ul > :first-child > a", "jobs/1024")
 	p.waitForText("And 5 more, which distlock lock history jobs/ --failed -o wide lists.")
 
@@ -98,7 +98,7 @@ func TestOverviewWithoutExpectations(t *testing.T) {
 	n.hold("outbox/items/b", "worker:1")
 	p.waitForAll(unmetNames, "crashes")
 	p.waitForAll(failureNames, "jobs/* (25 locks),jobs/lost,jobs/report")
-	p.do(chromedp.Click(".failures li:last-child .name a"))
+	p.do(click(".failures li:last-child .name a"))
 	p.waitForAll("h1", "jobs/report")
 	p.waitFor("document.querySelector('.outcomes .bad').textContent.includes('failed: exit 9')")
 	p.waitFor("document.querySelector('.outcomes > :last-child').textContent.includes('by app-1:2')")
@@ -235,7 +235,7 @@ func TestOverviewWithManyVerdicts(t *testing.T) {
 	p.waitFor(rows + " === 20 && document.documentElement.scrollWidth <= 360")
 	p.waitForAll(".unmet:first-child a[href='#/cluster']", "member n2")
 	p.waitForText(`long\u202e<b> has a reason`)
-	p.do(chromedp.Click(".attention .actions button"))
+	p.do(click(".attention .actions button"))
 	p.waitFor(rows + " === 1001")
 	p.do(chromedp.SendKeys(".attention input", "/998"))
 	p.waitForAll(".attention td.name", "jobs/998")

@@ -243,7 +243,7 @@ func TestFailover(t *testing.T) {
 	p.waitFor("!document.body.innerText.includes('Reconnecting')")
 
 	p.goTo("#/cluster")
-	p.do(chromedp.Click("main .actions button"))
+	p.do(click("main .actions button"))
 	next := get(p, chromedp.Evaluate[string]("document.querySelector('dialog h2').textContent.match(/Transfer leadership to (.*)/)[1]"))
 	p.do(chromedp.Click("dialog .main"))
 	p.waitFor("!document.querySelector('dialog')")
@@ -333,7 +333,7 @@ func TestTruncatedLists(t *testing.T) {
 	p.goTo(fmt.Sprint("#/lease/", lease.ID()))
 	p.waitForText("Holds (150)")
 	p.waitForText("and 50 more")
-	p.do(chromedp.Click("main .danger"))
+	p.do(click("main .danger"))
 	p.waitForText("hoarder will immediately lose at least 150 locks: hoard/000, ")
 	p.waitForText("hoard/009 and 140 more")
 }
@@ -359,7 +359,7 @@ func TestBreakRequiresEscapedName(t *testing.T) {
 		n.call("locks/acquire", map[string]any{"names": []string{name}, "ttl": "5m"}, "")
 		p.goTo("#/lock/" + url.PathEscape(name))
 		p.waitFor(fmt.Sprintf("document.querySelector('h1').textContent === %q && document.querySelector('main .danger')", typed))
-		p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "orders/1"))
+		p.do(click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "orders/1"))
 		p.waitFor("document.querySelector('dialog .danger').disabled")
 		p.do(chromedp.Evaluate[chromedp.Void]("document.querySelector('dialog [name=typed]').value = ''"), chromedp.SendKeys("dialog [name=typed]", typed+kb.Enter))
 		p.waitFor("!document.querySelector('dialog')")
@@ -403,7 +403,7 @@ func TestUserTextIsEscaped(t *testing.T) {
 		p.goTo("#/lock/" + url.PathEscape(name))
 		p.waitFor(fmt.Sprintf("document.querySelector('h1')?.textContent === %q && document.querySelector('.note') && document.querySelector('.pair')", escape.Value(name)))
 		check("the lock page", name, usertext.Samples[i])
-		p.do(chromedp.Click("main .danger"))
+		p.do(click("main .danger"))
 		p.waitFor("document.querySelector('dialog[open]')")
 		check("the break dialog", name)
 		p.press(kb.Escape)
@@ -500,11 +500,11 @@ func TestActions(t *testing.T) {
 	n.seedShop()
 	p := openPage(t, n, "#/lock/orders%2F42")
 	p.waitFor("/Token\\s*(\\d+)\\s*Floor\\s*\\1/.test(document.body.innerText)")
-	p.do(chromedp.Click(".actions button"), chromedp.SendKeys("dialog [name=reason]", "new disks"+kb.Enter))
+	p.do(click(".actions button"), chromedp.SendKeys("dialog [name=reason]", "new disks"+kb.Enter))
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("anonymous has recalled this lock: new disks")
 
-	p.do(chromedp.Click("#command button"))
+	p.do(click("#command button"))
 	p.waitFor("['Copied', 'Selected'].includes(document.querySelector('#command button').textContent)")
 	if got := get(p, chromedp.Evaluate[string]("getSelection().toString()")); got != "distlock lock get orders/42" {
 		t.Errorf("the command is %q", got)
@@ -514,10 +514,10 @@ func TestActions(t *testing.T) {
 	p.waitForText("distlock lock ls leader/ -o wide | grep value=")
 
 	p.goTo("#/lock/orders%2F42")
-	p.do(chromedp.Click(".cards a[href^='#/lease/']"))
+	p.do(click(".cards a[href^='#/lease/']"))
 	p.waitForText("Holds (1)")
 	id := get(p, chromedp.Evaluate[string]("location.hash.split('/')[2]"))
-	p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
+	p.do(click("main .danger"), chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("has ended: revoked by anonymous")
 }
@@ -592,7 +592,7 @@ func TestServedUnderSubpath(t *testing.T) {
 	p.waitForText("No locks are held")
 	n.call("locks/acquire", map[string]any{"names": []string{"a"}, "ttl": "5m"}, "")
 	p.goTo("#/lock/a")
-	p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "a"+kb.Enter))
+	p.do(click("main .danger"), chromedp.SendKeys("dialog [name=typed]", "a"+kb.Enter))
 	p.waitForText("force-released by anonymous")
 	p.goTo("#/cluster")
 	p.waitForText("Grants per second")
@@ -707,7 +707,7 @@ func TestPolicy(t *testing.T) {
 	signIn := func(token string) {
 		t.Helper()
 		p.waitFor("!document.querySelector('dialog')") // a closed one is removed a moment later
-		p.do(chromedp.Click("#state button"), chromedp.SendKeys("dialog input", token+kb.Enter))
+		p.do(click("#state button"), chromedp.SendKeys("dialog input", token+kb.Enter))
 	}
 	// The page repaints while it checks the token, and must not keep offering to sign out.
 	p.waitFor(`addEventListener('submit', () => dispatchEvent(new Event('hashchange')), {once: true}) ?? true`)
@@ -725,10 +725,10 @@ func TestPolicy(t *testing.T) {
 	p.waitForText("token:reader needs the admin verb")
 
 	p.goTo("#/lock/orders%2F42")
-	p.do(chromedp.Click("#state button")) // signs out
+	p.do(click("#state button")) // signs out
 	p.waitForAll("h1", "Sign in")
 	signIn(tokens["operator"])
-	p.do(chromedp.Click(".actions button"))
+	p.do(click(".actions button"))
 	p.waitFor("document.querySelector('dialog[open]')")
 	if err := os.WriteFile(file("policy"), []byte(strings.Replace(policy, "role: operator", "role: reader", 1)), 0o600); err != nil {
 		t.Fatal(err)
@@ -746,7 +746,7 @@ func TestPolicy(t *testing.T) {
 	get(p, func(ctx context.Context, t *chromedp.Target) (cdp.Empty, error) {
 		return cdp.Call(ctx, t, tab.BringToFront, cdp.Empty{})
 	})
-	p.do(chromedp.Click("#state button"), chromedp.Reload()) // signs out
+	p.do(click("#state button"), chromedp.Reload()) // signs out
 	p.waitForAll("h1", "Sign in")
 
 	signIn(tokens["reader"])
@@ -905,7 +905,7 @@ func TestAccessibility(t *testing.T) {
 	}
 	p.goTo("#/lock/orders%2F42")
 	for _, button := range []string{".actions button", ".actions .danger", "#state button"} {
-		p.do(chromedp.Click(button))
+		p.do(click(button))
 		p.waitFor("document.querySelector('dialog[open]')")
 		p.checkAccessibility("the dialog for " + button)
 		p.press(kb.Escape)

@@ -17,6 +17,6 @@ func TestJWTSignsIn(t *testing.T) {
 	n := serve(t, "--issuers", issuer.File).ready()
 	p := openPage(t, n, "#/")
 	p.waitForText("anonymous")
-	p.do(chromedp.Click("#state button"), chromedp.SendKeys("dialog input", issuer.Token("<b>ann", time.Now().Add(time.Hour))+kb.Enter))
+	p.do(click("#state button"), chromedp.SendKeys("dialog input", issuer.Token("<b>ann", time.Now().Add(time.Hour))+kb.Enter))
 	p.waitForText("jwt:test:<b>ann")
 }

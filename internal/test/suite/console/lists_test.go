@@ -26,14 +26,14 @@ func TestSortAndSearch(t *testing.T) {
 		p.waitForAll(names, c[1])
 	}
 
-	p.do(chromedp.Click("th.number button"))
+	p.do(click("th.number button"))
 	p.waitFor("location.hash === '#/locks?sort=-waiters' && document.activeElement.parentNode.ariaSort === 'descending'")
 	p.waitForAll(names, "c/x.y,d/free,a/xzy,b/Orders")
 	n.enqueue(object{"names": []string{"b/Orders"}, "owner": "ann"})
 	n.call("locks/force-release", object{"name": "a/xzy"}, "")
 	n.hold("e/new", "max")
 	p.waitForAll(names, "c/x.y,b/Orders,d/free,e/new")
-	p.do(chromedp.Click("th.number button"))
+	p.do(click("th.number button"))
 	p.waitForAll(names, "e/new,b/Orders,d/free,c/x.y")
 
 	p.goTo("#/leases?search=E&sort=-owner")

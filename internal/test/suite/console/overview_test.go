@@ -55,7 +55,7 @@ func TestOverview(t *testing.T) {
 	p.waitForText("3 losses in the last")
 
 	p.goTo("#/lock/past")
-	p.do(chromedp.Click("main .danger"), chromedp.SendKeys("dialog [name=reason]", "stuck"), chromedp.SendKeys("dialog [name=typed]", "past"+kb.Enter))
+	p.do(click("main .danger"), chromedp.SendKeys("dialog [name=reason]", "stuck"), chromedp.SendKeys("dialog [name=typed]", "past"+kb.Enter))
 	p.goTo("#/overview")
 	p.waitForText("force-released by anonymous, reason: stuck")
 }

@@ -259,16 +259,44 @@ func (p *page) setDark(yes bool) {
 	})
 }
 
-// goTo navigates to a view within the console.
+// click waits until an element is enabled, visible and not covered, and clicks it in the same
+// task. chromedp.Click measures and clicks in separate steps, so it misses an element that a
+// paint moves in between. It is only reliable in dialogs, which paints do not change.
+func click(selector string) chromedp.Action[chromedp.Void] {
+	const script = `(async selector => {
+		while (true) {
+			const element = document.querySelector(selector);
+			element?.scrollIntoView({ block: 'center' });
+			const box = element?.getClientRects()[0];
+			const topmost = box && document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
+			if (topmost && element.contains(topmost) && !element.disabled) {
+				element.focus();
+				element.click();
+				return;
+			}
+			await new Promise(resolve => setTimeout(resolve, 50));
+		}
+	})(%q)`
+	return chromedp.Evaluate[chromedp.Void](fmt.Sprintf(script, selector), chromedp.EvalAwaitPromise)
+}
+
+// goTo navigates to a view within the console, and waits until it has replaced the previous one.
 func (p *page) goTo(view string) {
 	p.t.Helper()
-	get(p, chromedp.Evaluate[string](fmt.Sprintf("location.hash = %q", view)))
+	const script = `new Promise(resolve => {
+		const before = location.href;
+		location.hash = %q;
+		if (location.href === before) resolve();
+		else addEventListener('hashchange', () => resolve(), { once: true });
+	})`
+	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(script, view), chromedp.EvalAwaitPromise))
 }
 
 // waitFor waits until a JavaScript expression is true.
 func (p *page) waitFor(expression string) {
 	p.t.Helper()
 	eventually(p.t, expression, func() bool {
+		p.t.Helper()
 		// The expression throws while an element that it reads does not exist yet.
 		return get(p, chromedp.Evaluate[bool]("try { Boolean("+expression+") } catch { false }"))
 	})

@@ -69,7 +69,7 @@ func TestTimeline(t *testing.T) {
 	p := openPage(t, n, "#/locks")
 	p.do(chromedp.SendKeys(".filters [name=prefix]", "job"))
 	p.waitForText("Open the free lock job")
-	p.do(chromedp.Click("a[href='#/lock/job']"))
+	p.do(click("a[href='#/lock/job']"))
 	p.bars(`^first, principal anonymous, token 1, exclusive\. Held .* Released\.$`)
 	p.waitForText("distlock lock history job --since 24h")
 	p.press(kb.Tab, kb.Tab, kb.Tab) // past the breadcrumb and the period
@@ -436,7 +436,7 @@ func TestOpenClosedLock(t *testing.T) {
 	p.waitForText("closed for another 1h")
 	p.goTo("#/lock/job")
 	p.bars(`^Closed since .* by the grant to ann \(token 1\), with a minimum hold time of 1h30m\.$`)
-	p.do(chromedp.Click(".nothing button"), chromedp.SendKeys("dialog [name=reason]", "rerun"))
+	p.do(click(".nothing button"), chromedp.SendKeys("dialog [name=reason]", "rerun"))
 	p.do(chromedp.Click("dialog [type=submit]"))
 	p.waitForText("opened by anonymous: rerun")
 	p.bars(`^Closed from .* Broken by anonymous, reason: rerun\.$`)
