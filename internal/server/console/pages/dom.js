@@ -85,12 +85,12 @@ function byIdentity(siblings) {
 /** @type {(parent: Node, children: Iterable<Node>) => void} */
 function patchChildren(parent, children) {
   const existing = byIdentity(parent.childNodes), wanted = byIdentity(children);
-  // Obsolete nodes go first, because moving a node in front of them would drop its focus.
   for (const [id, node] of existing) if (!wanted.has(id)) node.remove();
   let at = parent.firstChild;
   for (const [id, want] of wanted) {
     const have = existing.get(id);
-    if (have === at) at = at.nextSibling;
+    // Moving a node drops its focus, so the focused node stays and its siblings move around it.
+    if (have === at || have?.contains(document.activeElement)) at = have.nextSibling;
     else parent.insertBefore(have ?? want, at);
     if (have) patch(have, want);
   }

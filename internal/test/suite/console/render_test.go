@@ -41,7 +41,7 @@ func TestUpdatesKeepFocus(t *testing.T) {
 	}
 }
 
-// TestRenderKeepsElements shows and hides a part of a view. Each time, the result must equal a
+// TestRenderKeepsElements shows, hides or moves parts of a view. Each time, the result must equal a
 // fresh rendering, and the button must be the same element, with the focus.
 func TestRenderKeepsElements(t *testing.T) {
 	const script = `(async () => {
@@ -67,6 +67,7 @@ func TestRenderKeepsElements(t *testing.T) {
 		`[shown ? [h('p'), h('p')] : [], button()]`,
 		`[h(shown ? 'p' : 'div'), button()]`,
 		`(shown ? ['a', 'a', 'b'] : ['b']).map(key => h('div', { key }, key === 'b' && button()))`,
+		`(shown ? ['c', 'b', 'a'] : ['a', 'b', 'c']).map(key => h('div', { key }, key, key === 'c' && button()))`,
 		`facts([shown && ['Slot', '1'], ['Lease', button()]])`,
 	} {
 		for _, problem := range get(p, chromedp.Evaluate[[]string](fmt.Sprintf(script, view), chromedp.EvalAwaitPromise)) {
