@@ -127,7 +127,7 @@ function revokeAction(app, lease, names) {
     type: 'button', class: 'danger',
     onclick: () => openDialog({
       title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
-      text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
+      text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
       run: () => change('leases/revoke', { leaseId, by: app.principal }),
     }),
   }, 'Revoke…'));

@@ -54,14 +54,21 @@ export const more = (all, list) => all > list.length && h('p', { class: 'quiet' 
 /** The button after a list that shows only its first rows. @type {(all: number, onclick: () => void) => Node} */
 export const showAll = (all, onclick) => h('p', { class: 'actions', key: 'all' }, h('button', { type: 'button', onclick }, `Show all ${count(all)} rows`));
 
-/** Shows text with a button that copies it. @type {(text: string) => Node[]} */
-export const copyable = text => [h('code', {}, text), h('button', { type: 'button', onclick: copy }, 'Copy')];
+const copyResultTime = 2_000; // ms for which a button shows the result of a copy
+/** The labels of recently used buttons, by the text that they copied. @type {Map<string, string>} */
+const copyResults = new Map();
 
-/** @type {(e: Event) => Promise<void>} */
-async function copy(e) {
-  const text = e.target.previousSibling;
-  getSelection().selectAllChildren(text); // fallback: the clipboard API needs TLS or localhost
-  e.target.textContent = await navigator.clipboard?.writeText(text.textContent).then(() => 'Copied', () => {}) ?? 'Selected';
+/** Shows text with a button that copies it. @type {(text: string) => Node[]} */
+export const copyable = text => [h('code', {}, text), h('button', { type: 'button', onclick: e => copy(e.target, text) }, copyResults.get(text) ?? 'Copy')];
+
+/** @type {(button: Element, text: string) => Promise<void>} */
+async function copy(button, text) {
+  const code = button.previousSibling;
+  getSelection().selectAllChildren(code); // fallback: the clipboard API needs TLS or localhost
+  const result = await navigator.clipboard?.writeText(code.textContent).then(() => 'Copied', () => {}) ?? 'Selected';
+  button.textContent = result;
+  copyResults.set(text, result);
+  setTimeout(() => copyResults.delete(text), copyResultTime);
 }
 
 /** Reopens a list with another filter. It updates the URL, so the view can be shared. */

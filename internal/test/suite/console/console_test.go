@@ -504,8 +504,17 @@ func TestActions(t *testing.T) {
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("anonymous has recalled this lock: new disks")
 
-	p.do(click("#command button"))
-	p.waitFor("['Copied', 'Selected'].includes(document.querySelector('#command button').textContent)")
+	const repaintOnChange = `new MutationObserver(([{ target }], observer) => {
+		observer.disconnect();
+		dispatchEvent(new Event('repaint'));
+		window.labelAfterPaint = target.textContent;
+	}).observe(document.querySelector('#command button'), { childList: true })`
+	p.do(chromedp.Evaluate[chromedp.Void](repaintOnChange), click("#command button"))
+	p.waitFor("labelAfterPaint")
+	if got := get(p, chromedp.Evaluate[string]("labelAfterPaint")); got != "Copied" && got != "Selected" {
+		t.Errorf("button label after a paint = %q, want Copied or Selected", got)
+	}
+	p.waitForAll("#command button", "Copy")
 	if got := get(p, chromedp.Evaluate[string]("getSelection().toString()")); got != "distlock lock get orders/42" {
 		t.Errorf("the command is %q", got)
 	}
@@ -517,7 +526,11 @@ func TestActions(t *testing.T) {
 	p.do(click(".cards a[href^='#/lease/']"))
 	p.waitForText("Holds (1)")
 	id := get(p, chromedp.Evaluate[string]("location.hash.split('/')[2]"))
-	p.do(click("main .danger"), chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
+	p.do(click("main .danger"))
+	if text, want := p.text(), "will immediately lose 1 lock: orders/42."; !strings.Contains(text, want) {
+		t.Errorf("page = %q, want it to contain %q", text, want)
+	}
+	p.do(chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("has ended: revoked by anonymous")
 }
