@@ -7,6 +7,7 @@ exceptions.py.
 These classes raise grpcio's errors, so they use grpcio. They load it at their first call.
 """
 
+import _thread
 import asyncio
 import contextlib
 import os
@@ -15,7 +16,7 @@ import time
 import weakref
 from typing import Any, Dict, List, Optional
 
-from . import validate
+from . import collector, validate
 from .clock import now
 from .errors import DistlockError
 from .exceptions import AlreadyExistsError, NotFoundError, UnreleasableError
@@ -65,6 +66,7 @@ def _connect(endpoint: str) -> Any:
         raise DistlockError("gRPC does not work with eventlet's threads; use gevent, or call eventlet.monkey_patch(thread=False)")
     if gevent and gevent.is_module_patched("threading") and not cygrpc.g_gevent_activated:
         grpc.experimental.gevent.init_gevent()
+    collector.install_hooks()
     channel = grpc.insecure_channel(endpoint, _OPTIONS)
     _channels.add(channel)
     stub: Any = DistlockStub(channel)
@@ -92,7 +94,10 @@ class DistlockAsync:
     def _release_late_grant(self, call: Any) -> None:
         """Releases a lock that was granted after the caller stopped waiting."""
         if call.code().name == "OK" and call.result().acquired:
-            self._start_call("ReleaseLock", call.result()).add_done_callback(lambda _: None)  # gRPC cancels unreferenced calls
+            self._start_release(call.result())
+
+    def _start_release(self, lock: pb.Lock) -> None:
+        self._start_call("ReleaseLock", lock).add_done_callback(lambda _: None)  # gRPC cancels unreferenced calls
 
     async def _call(self, method: str, request: Any, timeout: Optional[float] = None) -> Any:
         call, responded = self._start_call(method, request), False
@@ -160,6 +165,9 @@ class DistlockAsync:
 
     async def release_lock(self, lock: Lock) -> None:
         """Releases a lock, identified by its key and clock."""
+        if collector.in_collection():  # it may have interrupted gRPC's own thread, or the holder of one of gRPC's mutexes
+            _thread.start_new_thread(self._start_release, (lock.to_pb(),))  # unlike threading.Thread, this takes no mutex
+            return
         await self._call("ReleaseLock", lock.to_pb())
 
     async def delete_lock(self, key: str) -> None:
