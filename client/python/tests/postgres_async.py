@@ -5,6 +5,7 @@
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import subprocess
 import sys
@@ -236,3 +237,45 @@ async def test_wrong_kind_of_connection(case: Case) -> None:
 
 def test_no_driver_is_imported() -> None:
     subprocess.run([sys.executable, "-c", "import sys, distlock; assert not {'asyncpg', 'psycopg'} & set(sys.modules)"], check=True)
+
+
+@each_driver
+async def test_overlapping_write_is_refused(case: Case) -> None:
+    connection = await case.connect()
+    for token in 7, 8:
+        other = distlock.AsyncPostgresGuard(case.database.floors)
+        calls = case.write(connection, token), case.write(connection, 9), other.raise_floor(connection, Pass(9), "job")
+        first, *refused = await asyncio.gather(*calls, return_exceptions=True)
+        assert first is None
+        assert [getattr(error, "reason", error) for error in refused] == ["CONNECTION_IN_USE"] * 2
+        await connection.execute("SELECT 1")  # psycopg begins a transaction, unless it is in autocommit mode
+    assert case.database.tokens() == [7, 8]
+
+
+@each_driver
+async def test_child_task_joins_a_write(case: Case) -> None:
+    connection = await case.connect()
+    async with case.guard.write(connection, Pass(7), "other"):
+        admission = await asyncio.create_task(case.guard.admit(connection, Pass(7), "job"))
+        await case.guard.check(connection)
+        await connection.execute(case.database.insert(7))
+        await admission.confirm()
+    assert case.database.tokens() == [7]
+
+
+@each_driver
+async def test_collected_write_keeps_the_connection_until_its_rollback(case: Case) -> None:
+    connection = await case.connect()
+    await connection.execute("SELECT 1")
+    cycle: List[Any] = [case.guard.write(connection, Pass(7), "job")]
+    cycle.append(cycle)
+    await cycle[0].__aenter__()
+    await connection.execute(case.database.insert(7))
+    del cycle
+    gc.collect()
+    with pytest.raises(distlock.InvalidError, match="in use"):
+        await case.write(connection, 8)
+    await asyncio.sleep(0)  # starts the tasks that close the generators
+    await asyncio.wait(asyncio.all_tasks() - {asyncio.current_task()})
+    await case.write(connection, 9)
+    assert case.database.tokens() == [9]

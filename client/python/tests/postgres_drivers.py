@@ -8,7 +8,8 @@ import contextlib
 import pathlib
 import sqlite3
 import urllib.parse
-from typing import Any, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Callable, Iterator, Tuple
 
 import aiosqlite
 import django
@@ -164,3 +165,49 @@ def test_error_from_an_orm(database: Database, library: str) -> None:
     stale = failure(f"SELECT {database.schema}.distlock_admit('{name}', 6, 6)")
     assert (type(stale), stale.resource, stale.token, stale.stored) == (distlock.StaleError, name, 6, 7)
     assert failure(database.insert(1)).reason == "NO_PASS"
+
+
+@drivers
+def test_overlapping_write_is_refused(unprotected: Database, driver: str) -> None:
+    guard, column = distlock.PostgresGuard(unprotected.floors), distlock.PostgresColumn(unprotected.table, "token")
+    with contextlib.closing(engine(driver).raw_connection()) as wrapper, ThreadPoolExecutor(1) as pool:
+        connection = wrapper.driver_connection
+        with unprotected.guard.write(wrapper, Pass(7), "job") as cursor:
+            cursor.execute(unprotected.insert(1))
+            for second in (
+                lambda: write(guard, connection, unprotected.insert(9)),
+                lambda: guard.raise_floor(connection, Pass(7), "other"),
+                lambda: column.raise_floor(connection, Pass(7), "other", 1),
+                lambda: guard.check(connection),
+            ):
+                with pytest.raises(distlock.InvalidError, match="in use by a write to job"):
+                    pool.submit(second).result()
+            pool.submit(admit, guard, connection, unprotected.insert(2)).result()
+            pool.submit(column.raise_floor, cursor, Pass(7), "other", 1).result()
+            assert unprotected.tokens() == []
+        write(guard, connection, unprotected.insert(3))
+    assert unprotected.tokens() == [1, 2, 3]
+
+
+def test_django_has_a_connection_for_each_thread(database: Database) -> None:
+    def second() -> None:
+        with contextlib.closing(django.db.connection):
+            transaction.set_autocommit(False)
+            database.guard.raise_floor(django.db.connection, Pass(7), "other")
+
+    transaction.set_autocommit(False)
+    with database.guard.write(django.db.connection, Pass(7), "job"), ThreadPoolExecutor(1) as pool:
+        pool.submit(second).result()
+
+
+def test_column_updates_may_overlap_in_autocommit_mode(unprotected: Database) -> None:
+    class Overlapping:
+        def pass_for(self, name: str) -> Tuple[int, int]:
+            column.raise_floor(connection, Pass(8), "other", 2)
+            return 7, 7
+
+    column = distlock.PostgresColumn(unprotected.table, "token")
+    unprotected.execute("INSERT INTO {schema}.writes VALUES (1), (2)")
+    with psycopg.connect(DSN, autocommit=True) as connection:
+        column.raise_floor(connection, Overlapping(), "job", 1)
+    assert unprotected.execute("SELECT fence FROM {schema}.writes ORDER BY token") == [7, 8]

@@ -3,6 +3,7 @@
 import sqlite3
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Callable, List, Tuple
 
@@ -34,7 +35,7 @@ def database(request: pytest.FixtureRequest, tmp_path: Path) -> Any:
     more = {"isolation_level": None} if request.param == "autocommit" else {}
     if request.param == "no autocommit" and sys.version_info >= (3, 12):
         more = {"autocommit": False}
-    connection = sqlite3.connect(tmp_path / "bank", timeout=60, **more)  # type: ignore[call-overload]
+    connection = sqlite3.connect(tmp_path / "bank", timeout=60, check_same_thread=False, **more)  # type: ignore[call-overload]
     if request.param == "dict rows":
         connection.row_factory = lambda cursor, row: {column[0]: value for column, value in zip(cursor.description, row)}
     yield connection
@@ -202,3 +203,52 @@ def test_check_reports_every_problem(database: Any) -> None:
         database.autocommit = True
     cursor.execute("PRAGMA journal_mode = DELETE")  # power loss can bring a deleted journal back
     assert any("set it to EXTRA" in fault for fault in faults(guard.check))
+
+
+def in_thread(call: Callable[[], object]) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(call).result()
+
+
+@pytest.mark.parametrize("run", [in_thread, lambda call: call()])
+def test_overlapping_write_is_refused(database: Any, run: Callable[..., None]) -> None:
+    with guard.write(database, FixedPass(7), "a") as cursor:
+        cursor.execute("UPDATE accounts SET balance = 50 WHERE id = 1")
+        statements: List[str] = []
+        database.set_trace_callback(statements.append)
+        for second in (
+            lambda: pay(database, 7, "b"),
+            lambda: distlock.SqliteGuard().raise_floor(database, FixedPass(7), "b"),
+            lambda: accounts.update(database, FixedPass(7), "b", 2, "balance = 0"),
+            lambda: guard.check(database),
+        ):
+            with pytest.raises(distlock.InvalidError, match="in use by a write to a"):
+                run(second)
+        assert statements == []
+        run(lambda: guard.admit(database.cursor(), FixedPass(7), "b").confirm())
+        run(lambda: accounts.update(database.cursor(), FixedPass(7), "b", 2, "balance = 150"))
+    assert (balance(database, 1), balance(database, 2)) == (50, 150)
+
+
+def test_update_does_not_join_another_update(database: Any) -> None:
+    """The first update's rollback would undo the second after it was acknowledged."""
+
+    class Overlapping(FixedPass):
+        def pass_for(self, name: str) -> Tuple[int, int]:
+            with pytest.raises(distlock.InvalidError, match="in use"):
+                in_thread(lambda: accounts.update(database.cursor(), FixedPass(7), "b", 2, "balance = 0"))
+            return super().pass_for(name)
+
+    database.isolation_level = None
+    if sys.version_info >= (3, 12):
+        database.autocommit = True
+    accounts.update(database.cursor(), Overlapping(7), "a", 1, "balance = 50")
+    assert (balance(database, 1), balance(database, 2)) == (50, 100)
+
+
+def test_write_that_is_finalized_on_another_thread_frees_the_connection(database: Any) -> None:
+    writes = [guard.write(database, FixedPass(7), "a")]
+    writes[0].__enter__().execute("UPDATE accounts SET balance = 0")
+    in_thread(writes.clear)
+    pay(database, 7)
+    assert balance(database) == 101
