@@ -1,5 +1,6 @@
 """Tests for the Redis guard, against a real Redis server."""
 
+import asyncio
 import contextlib
 import pathlib
 import subprocess
@@ -8,6 +9,7 @@ from typing import Any, Iterator
 
 import pytest
 import redis
+import redis.asyncio
 
 import distlock
 
@@ -101,3 +103,26 @@ def test_retried_write_is_applied_once(distlock_server: str, store: Any) -> None
         with pytest.raises(distlock.DistlockError, match="WRONGTYPE"):
             guard.write(lock, "orders/42", ("INCRBY", total, 5), ("LPUSH", total, "x"))
     assert store.get(total) == b"10"
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_asynchronous_client(distlock_server: str, store: Any) -> None:
+    async def main() -> None:
+        connection = redis.asyncio.Redis(unix_socket_path=store.connection_pool.connection_kwargs["path"])
+        async with connection, distlock.AsyncClient(distlock_server) as client:
+            guard = distlock.AsyncRedisGuard(connection)
+            async with client.lock("job") as old:
+                late = distlock.RequestPass(old.headers("job"), "job")
+                replies = await asyncio.gather(*(guard.write(old, "job", ("INCR", "n"), ("INCR", "n")) for _ in range(2)))
+                assert sorted(replies) == [[1, 2], [3, 4]]
+                with pytest.raises(distlock.InvalidError, match="use AsyncRedisGuard"):
+                    distlock.RedisGuard(connection).write(old, "job", ("INCR", "n"))
+            async with client.lock("job") as lock:
+                await guard.raise_floor(lock, "job")
+            with pytest.raises(distlock.StaleError):
+                await guard.write(late, "job", ("INCR", "n"))
+
+    asyncio.run(main())
+    assert store.get("n") == b"4"
+    with pytest.raises(distlock.InvalidError, match="is synchronous"):
+        distlock.AsyncRedisGuard(store)
