@@ -27,7 +27,7 @@ public class DistlockException extends RuntimeException {
 
     /**
      * Returns the server's reason, such as {@code DEADLOCK} or {@code PERMISSION_DENIED}, or one of the client's: {@code LOST},
-     * {@code RELEASED}, {@code CLOSED}, {@code UNAVAILABLE}, {@code STALE} or {@code NO_PASS}.
+     * {@code RELEASED}, {@code CLOSED}, {@code UNAVAILABLE}, {@code STALE}, {@code NO_PASS} or {@code CONNECTION_IN_USE}.
      */
     public final String reason() {
         return reason;

@@ -4,10 +4,12 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
+import java.sql.DatabaseMetaData;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
@@ -15,6 +17,8 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Iterator;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
 
 /** Tests the guard without a database. internal/test/suite/stores runs it against PostgreSQL. */
@@ -92,19 +96,68 @@ class JdbcGuardTest {
         assertThrows(IllegalArgumentException.class, () -> guard.admit(connection("5"), List.of()));
     }
 
+    @Test
+    void overlappingWriteIsRefused() throws Exception {
+        List<String> calls = new ArrayList<>();
+        DataSource database = sharing(connection("5", "{number}", "8", "5", "{number}"), calls);
+        Runnable second = () -> {
+            var refusal = assertThrows(DistlockException.class, () -> JdbcGuard.postgresql().write(database, PASS, unused -> 0));
+            assertEquals("CONNECTION_IN_USE", refusal.reason());
+        };
+        guard.write(database, PASS, connection -> {
+            calls.clear();
+            second.run();
+            CompletableFuture.runAsync(second).join();
+            assertEquals(List.of("getMetaData", "getMetaData"), calls);
+            calls.clear();
+            return 0;
+        });
+        assertEquals(List.of("prepareStatement", "commit", "setAutoCommit", "close", "close", "close"), calls);
+
+        // Both a commit and a failure free the connection.
+        assertThrows(StalePassException.class, () -> guard.write(database, PASS, connection -> 0));
+        guard.write(database, PASS, connection -> 0);
+    }
+
+    @Test
+    void workMayAdmitAndWriteOnAnotherConnection() throws Exception {
+        DataSource pool = proxy(DataSource.class, (self, method, args) -> connection("5", "{number}"));
+        guard.write(sharing(connection("5", "5", "{number}"), new ArrayList<>()), PASS, connection -> {
+            String number = lastArgument;
+            guard.admit(connection, PASS);
+            guard.write(pool, PASS, other -> 0);
+            lastArgument = number;
+            return 0;
+        });
+    }
+
+    /** Returns a data source that wraps one connection anew for each caller, and records the calls to it. */
+    private static DataSource sharing(Connection shared, List<String> calls) {
+        return proxy(DataSource.class, (source, getConnection, none) -> proxy(Connection.class, (self, method, args) -> {
+            calls.add(method.getName());
+            return method.invoke(shared, args);
+        }));
+    }
+
+    private static <T> T proxy(Class<T> role, InvocationHandler handler) {
+        return role.cast(Proxy.newProxyInstance(JdbcGuardTest.class.getClassLoader(), new Class<?>[] {role}, handler));
+    }
+
     /** Returns a connection that records its statements, and answers them with the results in order. {number} is the last admission's. */
     private Connection connection(String... results) {
         return (Connection) fake(Connection.class, Arrays.asList(results).iterator());
     }
 
     private Object fake(Class<?> role, Iterator<String> results) {
-        return Proxy.newProxyInstance(getClass().getClassLoader(), new Class<?>[] {role}, (self, method, args) -> switch (method.getName()) {
+        return proxy(role, (self, method, args) -> switch (method.getName()) {
             case "prepareStatement" -> {
                 statements.add((String) args[0]);
                 yield fake(PreparedStatement.class, results);
             }
             case "executeQuery" -> fake(ResultSet.class, results);
             case "getAutoCommit" -> false;
+            case "getMetaData" -> proxy(DatabaseMetaData.class, (metadata, getConnection, none) -> self);
+            case "unwrap" -> self;
             case "next" -> true;
             case "setString" -> {
                 lastArgument = (String) args[1];
