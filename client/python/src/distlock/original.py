@@ -14,12 +14,13 @@ import os
 import sys
 import time
 import weakref
-from typing import Any, Dict, List, Optional
+from typing import TYPE_CHECKING, Any, Dict, List, Optional
 
 from . import collector, validate
 from .clock import now
 from .errors import DistlockError
 from .exceptions import AlreadyExistsError, NotFoundError, UnreleasableError
+from .misuse import USE_CLIENT, points_to_client
 from .models import Lock, bound_lock, run_blocking
 from .stubs import distlock_pb2 as pb
 
@@ -74,9 +75,19 @@ def _connect(endpoint: str) -> Any:
     return stub
 
 
-class DistlockAsync:
+class _NotAClient:
+    """Gives advice to a program that mistakes the original tool's client for Client."""
+
+    if not TYPE_CHECKING:  # a type checker must still reject unknown names
+
+        def __getattr__(self, name: str) -> Any:
+            raise AttributeError(f"{type(self).__name__} has no attribute {name!r}; this is the original tool's API; {USE_CLIENT}")
+
+
+class DistlockAsync(_NotAClient):
     """The asyncio client. It keeps one connection, and a forked child opens its own."""
 
+    @points_to_client
     def __init__(self, address: str = "[::]", port: int = 50051) -> None:
         validate.count("port", int(port), 1, 65535)
         self._endpoint = f"{address}:{port}"
@@ -110,7 +121,10 @@ class DistlockAsync:
         if not responded:
             raise TimeoutError(f"the server did not respond to {method} in time")
         if call.code().name in _ERRORS:
-            raise _ERRORS[call.code().name](call.details())
+            error = _ERRORS[call.code().name](call.details())
+            if method == "AcquireLock" and isinstance(error, NotFoundError):  # programs compare the message, so the advice is a note
+                vars(error)["__notes__"] = [f"call create_lock first, or {USE_CLIENT}"]
+            raise error
         return call.result()
 
     async def _wait(self, call: Any, timeout: Optional[float]) -> None:
@@ -188,9 +202,10 @@ class _Blocking(DistlockAsync):
         time.sleep(seconds)
 
 
-class Distlock:
+class Distlock(_NotAClient):
     """The blocking client. It keeps one connection."""
 
+    @points_to_client
     def __init__(self, address: str = "[::]", port: int = 50051) -> None:
         self._client = _Blocking(address, port)
 
@@ -198,6 +213,7 @@ class Distlock:
         """See DistlockAsync."""
         run_blocking(self._client.create_lock(key))
 
+    @points_to_client
     def acquire_lock(
         self, key: str, expires_in_seconds: int, blocking: bool = True, timeout_seconds: float = -1.0, heartbeat_seconds: float = 3.0
     ) -> Lock:
