@@ -61,3 +61,12 @@ test("all guards add one error listener to a connection", async () => {
   }
   assert.equal(connection.listenerCount("error"), 1);
 });
+
+test("a guard refuses a connection on which another copy is writing, and sends nothing", async (t) => {
+  const query = t.mock.fn(() => new Promise<never>(() => undefined));
+  const connection = Object.assign(new pg.Client(), { query });
+  const lock = { pass: () => ({ token: 1, floor: 1 }) };
+  void new original.PostgresGuard().write(connection, lock, "a", () => undefined);
+  query.mock.mockImplementationOnce(() => Promise.reject(new Error("the second write sent a statement")), 1);
+  await assert.rejects(new copy.PostgresGuard().write(new Proxy(connection, {}), lock, "b", () => undefined), { name: "InvalidError", lock: "b" });
+});

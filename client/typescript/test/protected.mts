@@ -2,6 +2,7 @@
 // Each schema has the functions, and a table t that the lock "job" protects.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { after, describe, test } from "node:test";
 import { type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
 import pg from "pg";
@@ -19,6 +20,7 @@ after(() => Promise.all([sql.end({ timeout: 0 }), ...clients.map((client) => cli
 
 const holder = (token: number): PassHolder => ({ pass: () => ({ token, floor: token }) });
 const unreachable = (): never => assert.fail("the work ran");
+const inUse = { name: "InvalidError", lock: "second", message: /in use by another write/ };
 
 async function connectPg(): Promise<Connection & { client: PostgresClient }> {
   const client = new pg.Client(url);
@@ -30,6 +32,42 @@ async function connectPg(): Promise<Connection & { client: PostgresClient }> {
 async function connectPostgresJs(): Promise<Connection> {
   const client = await sql.reserve();
   return { client, run: async (text, ...values) => [...(await client.unsafe(text, values))] };
+}
+
+/** Returns a connection whose `client` is a new wrapper each time. */
+async function connectWrapped(): Promise<Connection> {
+  const { client, run } = await connectPg();
+  return {
+    get client(): PostgresClient {
+      return { query: (config) => client.query(config) };
+    },
+    run,
+  };
+}
+
+function testOverlap(schema: string, connect: () => Promise<Connection>): void {
+  const guard = (): PostgresGuard => new PostgresGuard(`${schema}.distlock_fence`);
+
+  for (const outcome of ["commits", "rolls back"]) {
+    test(`a write ${outcome} whole, while others on its connection are refused`, async (t) => {
+      const connection = await connect();
+      await connection.run(`CREATE TABLE ${schema}.parts ()`);
+      t.after(() => connection.run(`DROP TABLE ${schema}.parts`));
+      const insert = () => connection.run(`INSERT INTO ${schema}.parts DEFAULT VALUES`);
+      const assertRefused = () => assert.rejects(guard().write(connection.client, holder(1), "second", unreachable), inUse);
+      const first = guard().write(connection.client, holder(1), "first", async () => {
+        await insert();
+        await assertRefused();
+        const nested = await guard().admit(connection.client, holder(1), "nested");
+        await insert();
+        await nested.confirm();
+        if (outcome === "rolls back") throw new Error("the work failed");
+      });
+      await Promise.all([assertRefused(), outcome === "commits" ? first : assert.rejects(first, /the work failed/)]);
+      const rows = await guard().write(connection.client, holder(1), "second", () => connection.run(`SELECT 1 FROM ${schema}.parts`));
+      assert.equal(rows.length, outcome === "commits" ? 2 : 0);
+    });
+  }
 }
 
 function testDriver(schema: string, connect: () => Promise<Connection>): void {
@@ -95,6 +133,7 @@ function testDriver(schema: string, connect: () => Promise<Connection>): void {
 
 describe("pg", { timeout: 120_000 }, () => {
   testDriver(pgSchema, connectPg);
+  testOverlap(pgSchema, connectPg);
 
   for (const method of ["write", "admit"]) {
     for (const state of ["idle", "in a statement"]) {
@@ -126,16 +165,43 @@ describe("pg", { timeout: 120_000 }, () => {
       });
     }
   }
+});
 
-  test("a wrapper around a connection works", async () => {
-    const { client, run } = await connectPg();
-    const wrapper: PostgresClient = { query: (config) => client.query(config) };
-    await new PostgresGuard(`${pgSchema}.distlock_fence`).write(wrapper, holder(11), "job", () => run(`DELETE FROM ${pgSchema}.t`));
+describe("a wrapper around pg", { timeout: 120_000 }, () => {
+  const guard = new PostgresGuard(`${pgSchema}.distlock_fence`);
+  testOverlap(pgSchema, connectWrapped);
+
+  test("it writes to a protected table", async () => {
+    const { client, run } = await connectWrapped();
+    await guard.write(client, holder(11), "job", () => run(`DELETE FROM ${pgSchema}.t`));
   });
+
+  test("it may choose a connection for each request", async () => {
+    const current = new AsyncLocalStorage<PostgresClient>();
+    const wrapper: PostgresClient = { query: (config) => current.getStore()!.query(config) };
+    const request = async (name: string, work: () => unknown) => current.run((await connectPg()).client, () => guard.write(wrapper, holder(1), name, work));
+    assert.equal(await request("first", () => request("second", () => "done")), "done");
+  });
+
+  for (const statement of ["COMMIT", "SELECT 1 / 0"]) {
+    test(`a write is refused if another one runs ${statement} just after its BEGIN`, async (t) => {
+      const { client, run } = await connectPg();
+      t.after(() => run("ROLLBACK"));
+      const wrapper: PostgresClient = {
+        async query(config) {
+          const result = await client.query(config);
+          if (config.text === "BEGIN") await run(statement).catch(() => undefined);
+          return result;
+        },
+      };
+      await assert.rejects(guard.write(wrapper, holder(1), "second", unreachable), inUse);
+    });
+  }
 });
 
 describe("postgres.js", { timeout: 120_000 }, () => {
   testDriver(postgresJsSchema, connectPostgresJs);
+  testOverlap(postgresJsSchema, connectPostgresJs);
 
   test("admit works in sql.begin", async () => {
     const guard = new PostgresGuard(`${postgresJsSchema}.distlock_fence`);
