@@ -2,7 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
@@ -22,7 +22,7 @@ export interface TestServer extends AsyncDisposable {
 
 /**
  * Starts an in-memory server on free ports, with any extra flags. It runs $DISTLOCK_BINARY, or
- * distlock from the PATH. The server does not keep this process alive, and ends when it exits.
+ * distlock from the PATH. The server does not keep this process alive, and ends with it.
  */
 export async function startServer(...flags: string[]): Promise<TestServer> {
   const binary = process.env.DISTLOCK_BINARY || "distlock";
@@ -36,7 +36,11 @@ export async function startServer(...flags: string[]): Promise<TestServer> {
   });
   const kill = (): void => void child.kill("SIGKILL");
   process.once("exit", kill);
-  const exited = once(child, "exit").then(() => void process.off("exit", kill));
+  const watchdog = runWatchdog(child).catch(() => undefined); // without a shell, only the exit handler is left
+  const exited = once(child, "exit").then(() => {
+    process.off("exit", kill);
+    return watchdog;
+  });
   const close = (): Promise<void> => {
     child.ref();
     kill();
@@ -54,4 +58,21 @@ export async function startServer(...flags: string[]): Promise<TestServer> {
     return { url: `${scheme}://${http}`, endpoint: address, close, [Symbol.asyncDispose]: close };
   }
   throw new Error(`${binary} failed to start:\n${log}`);
+}
+
+/**
+ * Runs a shell that kills the server when this thread's pipe to it closes, and returns when the shell has exited.
+ * An exit handler is not enough, because Jest gives tests a copy of `process`, and Vitest terminates its workers.
+ */
+async function runWatchdog(server: ChildProcess): Promise<void> {
+  if (process.platform === "win32") return; // Node's job object ends its children
+  // It is detached in order to survive a signal to the process group.
+  const shell = spawn("/bin/sh", ["-c", `read line; kill -KILL ${server.pid}`], { detached: true, stdio: ["pipe", "ignore", "ignore"] });
+  await once(shell, "spawn");
+  shell.unref();
+  server.once("exit", () => {
+    shell.ref();
+    shell.kill("SIGKILL"); // the server's process ID may be reused
+  });
+  await once(shell, "exit");
 }

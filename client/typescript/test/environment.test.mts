@@ -1,7 +1,11 @@
 // Distlock.fromEnv, the warning about an ignored variable, and the test server.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import net from "node:net";
 import { beforeEach, test } from "node:test";
+import { Worker } from "node:worker_threads";
 import { Distlock } from "@distlock/client";
 import { startServer } from "@distlock/client/testing";
 import { buildSync } from "esbuild";
@@ -28,6 +32,19 @@ test("a test server reports why it failed, and does not keep its process alive",
   await assert.rejects(startServer("--no-such-flag"), /failed to start:\n.*no-such-flag/);
   await run(process.execPath, ["-e", 'require("@distlock/client/testing").startServer()'], { cwd: packageDir });
 });
+
+for (const kind of ["process", "thread"]) {
+  test(`a test server ends with a ${kind} that runs no exit handler`, async () => {
+    const program = `require(${JSON.stringify(`${packageDir}/dist/testing.js`)}).startServer().then(({ url }) => console.log(url)); setInterval(() => {}, 1e6);`;
+    const owner = kind === "thread" ? new Worker(program, { eval: true, stdout: true }) : spawn(process.execPath, ["-e", program]);
+    const url = String(await once(owner.stdout, "data")).trim();
+    if (owner instanceof Worker) await owner.terminate();
+    else owner.kill("SIGKILL");
+    await assert.rejects(async () => {
+      for (;;) await once(net.connect(Number(new URL(url).port), "127.0.0.1").resume(), "close");
+    }, { code: /ECONNREFUSED|ECONNRESET/ });
+  });
+}
 
 test("a test server starts with any log settings", async (t) => {
   setVariables({ LOG_FORMAT: "json", LOG_LEVEL: "error" });
