@@ -43,6 +43,9 @@ test("an invalid argument is rejected by name, before any request", async (t) =>
     ["fromRevision", () => client.watch("", { fromRevision: -1 }).next()],
     ["table", () => new PostgresGuard("a; b")],
     ["redis", () => new RedisGuard({ ...redis, options: { keyPrefix: "app:" } })],
+    ["redis", () => new RedisGuard(untyped({ ...redis, options: { legacyMode: true } }))],
+    ["redis", () => new RedisGuard(untyped({ eval: () => true })).admit({ pass: () => ({ token: 1, floor: 1 }) }, "a")],
+    ["redis", () => new RedisGuard(untyped({ ...redis, _keyPrefix: "app:" }))],
     ["lock", () => new RedisGuard(redis).admit(untyped(Promise.resolve()), "a")],
     ["commands", () => new RedisGuard(redis).write({ pass: () => ({ token: 1, floor: 1 }) }, "a", untyped(["SADD", "key", [1, 2]]))],
   ];
@@ -92,7 +95,8 @@ test("errorFrom finds the SQLSTATE inside an ORM's error", () => {
   const cause = { code: "DL001", message: 'token 6 is stale: the floor is 7 for lock "job"' };
   const drizzle = new Error("Failed query", { cause });
   const prisma = Object.assign(new Error("Raw query failed"), { code: "P2010", meta: { driverAdapterError: new Error(cause.message, { cause }) } });
-  for (const error of [drizzle, prisma]) {
+  const others = ["original", "driverError", "nativeError", "originalError", "first"].map((field) => Object.assign(new Error(field), { [field]: cause }));
+  for (const error of [drizzle, prisma, ...others]) {
     assert.throws(() => { throw PostgresGuard.errorFrom(error); }, { name: "StaleError", lock: "job", token: 6, stored: 7, cause: error });
   }
   const cycle = new Error("cycle");

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import * as file from "node:test";
 import { test } from "node:test";
 import { buildSync } from "esbuild";
+import ts from "typescript";
 import { connect, listen, packageDir, run, serve, tempDir } from "./helpers.mjs";
 
 const server = await serve(file, "--data-dir", tempDir()); // with a history
@@ -32,6 +33,10 @@ test("the tarball works with import, require, a bundler and the manual's example
   await assertTakesLock(project, "main.mjs");
   await assertTakesLock(project, "main.cjs");
   assert.ok(readFileSync(join(project, "node_modules/@distlock/client/dist/index.js"), "utf8").includes(readFileSync(join(packageDir, "node_modules/ws/LICENSE"), "utf8")));
+  for (const name of ["@distlock/client", "@distlock/client/testing"]) {
+    const { resolvedModule } = ts.resolveModuleName(name, join(project, "main.ts"), { module: ts.ModuleKind.CommonJS }, ts.sys);
+    assert.equal(resolvedModule?.extension, ".d.ts", `the types of ${name} under module: commonjs`);
+  }
 
   const client = connect(t, server.url);
   const live: boolean[] = [];

@@ -23,6 +23,14 @@ async function redis(): Promise<Methods> {
   const resending = new RedisGuard({ eval: (script, count, ...args) => client.eval(script, count, ...args).then(() => client.eval(script, count, ...args)) });
   assert.deepEqual(await resending.write(lock, "second", ["INCRBY", key, 2]), []);
   assert.equal(await client.get(key), "5");
+
+  const { createClient, RESP_TYPES } = await import("@redis/client");
+  const nodeRedis = await createClient({ url: `redis://${address}` }).connect();
+  for (const other of [new RedisGuard(nodeRedis), new RedisGuard(nodeRedis.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer }))]) {
+    assert.deepEqual(await other.write(lock, "second", ["INCRBY", key, 2], ["DECRBY", key, Buffer.from("2")]), [7, 5]);
+    await assert.rejects(other.admit({ pass: () => ({ token: 1, floor: 1 }) }, "second"), { name: "StaleError", stored: lock.token });
+  }
+  await nodeRedis.close();
   return {
     write: (amount) => guard.write(lock, name, ["INCRBY", guard.key(name, "balance"), amount]),
     admit: () => guard.admit(lock, name),

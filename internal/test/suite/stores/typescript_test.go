@@ -98,7 +98,7 @@ func TestTypeScriptManual(t *testing.T) {
 	connectionString, _, _ := strings.Cut(dsn, "?") // the parameters are for pgx
 	example := strings.NewReplacer(
 		"distlock.distlock_fence", sqlfence.DefaultTable,
-		"new pg.Client({", fmt.Sprintf("new pg.Client({ connectionString: %q,", connectionString),
+		"new pg.Pool({", fmt.Sprintf("new pg.Pool({ connectionString: %q,", connectionString),
 		"new Redis(", fmt.Sprintf("new Redis(%q, ", redisServer.get(t).DSN),
 	).Replace(typescriptExample(t, "PostgresGuard"))
 
