@@ -38,6 +38,23 @@ func TestSnippets(t *testing.T) {
 	}
 }
 
+// TestSQLAlchemyLosesNoUpdate changes a row that the program's session has already loaded.
+func TestSQLAlchemyLosesNoUpdate(t *testing.T) {
+	t.Parallel()
+	for _, driver := range []string{"sync", "asyncpg", "psycopg"} {
+		t.Run(driver, func(t *testing.T) {
+			t.Parallel()
+			f := newFixture(t)
+			f.exec(blocks["bypass"] + "INSERT INTO payments (amount) VALUES (0)")
+			pay := f.start("python alchemy.py " + driver) // each payment adds 1 to the earlier ones
+			pay("a new session", "ok")
+			f.exec(blocks["bypass"] + "UPDATE payments SET amount = amount + 100")
+			pay("an outdated row in the session", "ok")
+			f.expect("SELECT amount FROM payments WHERE id = 1", 102)
+		})
+	}
+}
+
 func (f *fixture) testSnippet(program string) {
 	// An earlier holder makes the program's token differ from its floor.
 	earlier, err := f.locks.Acquire(f.Context(), "billing", client.Shared())

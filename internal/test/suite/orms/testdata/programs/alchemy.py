@@ -6,7 +6,7 @@ import sys
 from uuid import uuid4
 
 import distlock
-from sqlalchemy import create_engine, text
+from sqlalchemy import create_engine, event, select, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
@@ -22,6 +22,17 @@ class Payment(Base):
     amount: Mapped[int]
 
 
+loaded: list[Payment] = []  # a session forgets the rows that nothing refers to
+
+
+@event.listens_for(Session, "before_flush")
+def increment_earlier_payments(session: Session, *_: object) -> None:
+    """Adds a read-modify-write to the snippet's transaction."""
+    loaded[:] = session.scalars(select(Payment))
+    for payment in loaded:
+        payment.amount += 1
+
+
 def connect_args(driver: str) -> dict[str, object]:
     """Returns the settings that keep prepared statements from outliving a pooled transaction."""
     if not os.environ["POOLED"]:
@@ -33,6 +44,7 @@ def connect_args(driver: str) -> dict[str, object]:
 
 def run_sync() -> None:
     engine = create_engine("postgresql+psycopg://", connect_args=connect_args("psycopg"))
+    session = Session(engine, expire_on_commit=False)
     lock = distlock.Client.from_env().lock("billing", shared=True, ttl=3600).acquire()
     for _ in sys.stdin:
         try:
@@ -44,6 +56,7 @@ def run_sync() -> None:
 
 async def run_async(driver: str) -> None:
     engine = create_async_engine(f"postgresql+{driver}://", connect_args=connect_args(driver))
+    session = AsyncSession(engine, expire_on_commit=False)
     lock = await distlock.AsyncClient.from_env().lock("billing", shared=True, ttl=3600).acquire()
     while await asyncio.to_thread(sys.stdin.readline):
         try:
