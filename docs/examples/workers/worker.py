@@ -7,10 +7,10 @@ The lock prevents lost updates, and the guard rejects a worker that has lost the
 import os
 import sys
 import time
-from typing import Any
 
 import distlock
-import psycopg
+from psycopg import Connection
+from psycopg_pool import ConnectionPool
 
 NAME = "counters/1"  # names both the lock and the guarded resource
 MAX_HOLD = 20  # seconds; frees the lock if a query hangs, as after a database failover
@@ -28,8 +28,14 @@ def abort(lock: distlock.Hold) -> None:
     os._exit(1)
 
 
-def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> None:
-    with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort) as lock:
+def configure(database: Connection) -> None:
+    # Without this, a worker that freezes inside a guarded transaction blocks the next holder.
+    database.execute("SET idle_in_transaction_session_timeout = '10s'")
+    database.commit()
+
+
+def increment(client: distlock.Client, pool: ConnectionPool) -> None:
+    with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort) as lock, pool.connection() as database:
         # Raise before reading: from here on, the previous holder cannot change the row.
         guard.raise_floor(database, lock, NAME)
         [(value,)] = database.execute("SELECT value FROM counters WHERE id = 1").fetchall()
@@ -41,18 +47,17 @@ def increment(client: distlock.Client, database: psycopg.Connection[Any]) -> Non
 
 
 def main() -> None:
-    with distlock.Client.from_env() as client, psycopg.connect(os.environ["DATABASE_URL"]) as database:
-        # Without this, a worker that freezes inside a guarded transaction blocks the next holder.
-        database.execute("SET idle_in_transaction_session_timeout = '10s'")
-        database.commit()
+    with distlock.Client.from_env() as client, ConnectionPool(os.environ["DATABASE_URL"], configure=configure) as pool:
+        pool.wait()  # fails if the database is unreachable
         print("python is waiting for the lock", flush=True)
-        with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort):  # concurrent CREATE TABLE statements can fail
+        # Concurrent CREATE TABLE statements can fail, so they run under the lock too.
+        with client.lock(NAME, wait=60, at_most=MAX_HOLD, on_lost=abort), pool.connection() as database:
             database.execute(SCHEMA)
             database.execute(guard.schema)
             database.commit()
             guard.check(database)  # reports database settings that could lose a commit
         for _ in range(20):
-            increment(client, database)
+            increment(client, pool)
 
 
 if __name__ == "__main__":

@@ -31,6 +31,21 @@ import (
 // newest is a pass that makes every real grant stale.
 var newest = fence.Pass{Token: fence.MaxToken, Floor: fence.MaxToken}
 
+func TestServiceFinishesUploadAfterSIGTERM(t *testing.T) {
+	t.Parallel()
+	srv, dir := startLockServer(t), t.TempDir()
+	service := srv.start(fmt.Sprintf("go build -C docs/examples/service -o %[1]s; cd %[1]s; mkfifo rest; exec ./service -listen 127.0.0.1:0", dir))
+	address := service.await(`listening on (\S+)`)[1]
+	upload := srv.start(fmt.Sprintf("(echo apples; cat %s/rest) | curl -sST- %s/catalogs/fruit", dir, address))
+	service.await("replacing catalogs/fruit")
+
+	check(t, service.cmd.Process.Signal(syscall.SIGTERM))
+	service.await("shutting down")
+	check(t, os.WriteFile(filepath.Join(dir, "rest"), []byte("pears\n"), 0))
+	upload.await("^stored$")
+	service.exits(0)
+}
+
 func TestServiceRejectsStalledUpload(t *testing.T) {
 	t.Parallel()
 	for name, database := range map[string]func(*testing.T) string{
