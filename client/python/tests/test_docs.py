@@ -73,7 +73,7 @@ def test_django_commits_under_the_lock(tmp_path: pathlib.Path) -> None:
 
     with serve("--in-memory=false", "--data-dir", str(tmp_path / "data")) as endpoint, distlock.Client(endpoint, timeout=600) as client:
         names: Dict[str, Any] = {"client": client, "Account": Account}
-        exec(next(program for program in programs("docs/python.md") if "def deposit" in program), names)  # noqa: S102
+        exec(next(program for program in programs("docs/web-services.md") if "def deposit" in program), names)  # noqa: S102
         view = BaseHandler().make_view_atomic(names["deposit"])  # applies ATOMIC_REQUESTS
         view(None, 1)
         with pytest.raises(IntegrityError):

@@ -184,8 +184,7 @@ func (r *reader) fenceTables() {
 	r.succeeds(settings + "./guarded")
 	r.expect(countPayments, 1)
 
-	r.write("guarded.py", strings.NewReplacer("psycopg2", "psycopg", "postgres://user@localhost/bank", "").
-		Replace(r.block("python", "PostgresGuard(")))
+	r.write("guarded.py", strings.Replace(r.block("python", "PostgresGuard("), "postgres://user@localhost/bank", "postgres://", 1))
 	redisLines := regexp.MustCompile(`(?m)^(import \{ Redis|(const|await) (redis|connection)\b).*`)
 	r.write("guarded.mts", redisLines.ReplaceAllString(r.block("typescript", "PostgresGuard("), ""))
 	r.write("Guarded.java", fmt.Sprintf(javaProgram, r.block("java", "JdbcGuard.")))
