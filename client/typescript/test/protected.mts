@@ -20,7 +20,7 @@ after(() => Promise.all([sql.end({ timeout: 0 }), ...clients.map((client) => cli
 
 const holder = (token: number): PassHolder => ({ pass: () => ({ token, floor: token }) });
 const unreachable = (): never => assert.fail("the work ran");
-const inUse = { name: "InvalidError", lock: "second", message: /in use by another write/ };
+const inUse = { name: "InvalidError", reason: "CONNECTION_IN_USE", lock: "second", message: /in use by another write/ };
 
 async function connectPg(): Promise<Connection & { client: PostgresClient }> {
   const client = new pg.Client(url);
