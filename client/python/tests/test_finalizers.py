@@ -203,3 +203,26 @@ client.lock(*names, wait=20).acquire()
 def test_collection_at_any_allocation(patch, distlock_server):
     program = subprocess.run([sys.executable, "-c", patch + FREQUENT_COLLECTIONS, distlock_server], capture_output=True, text=True, timeout=60)
     assert (program.returncode, program.stderr) == (0, "")
+
+
+COLLECTION_IN_THE_HUB = """
+from gevent import get_hub, monkey; monkey.patch_all()
+import gc, sys
+import distlock
+
+class Holder:
+    def __del__(self):
+        for lock in self.locks:
+            lock.release()
+
+client, holder = distlock.Client(sys.argv[1]), Holder()
+holder.locks, holder.cycle = [client.lock(name).acquire() for name in ("hub/a", "hub/b")], holder
+gc.disable()
+del holder
+get_hub().loop.run_callback(gc.collect)
+client.lock("hub/a", "hub/b", wait=20).acquire()
+"""
+
+
+def test_collection_in_the_hub_of_gevent(distlock_server):
+    subprocess.run([sys.executable, "-c", COLLECTION_IN_THE_HUB, distlock_server], check=True, timeout=60)
