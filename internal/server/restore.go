@@ -19,6 +19,9 @@ var Restore = replica.Restore
 // Recover turns the data directory of a sole surviving member into a new cluster.
 var Recover = replica.Recover
 
+// Reinstate lets a member that has stopped for another cluster start again.
+var Reinstate = replica.Reinstate
+
 // BackupDirectory backs up a stopped server's data directory.
 var BackupDirectory = replica.BackupDirectory
 

@@ -46,16 +46,30 @@ type identity struct {
 	Replaced *ReplacedError `json:"replaced,omitempty"`
 	Copied   *CopyError     `json:"copied,omitempty"`
 	// OutlivedBy is the member that superseded this node. It keeps the node down until an
-	// operator recovers or restores the directory. Earlier builds store only that member's peer
-	// address, Outlived, and the time, OutlivedAt.
-	OutlivedBy *successor `json:"outlivedBy,omitempty"`
-	Outlived   string     `json:"outlived,omitempty"`
-	OutlivedAt time.Time  `json:"outlivedAt,omitzero"`
+	// operator calls Reinstate. Outlived is that member's peer address. It is kept, so that
+	// a reinstated node finds a rival that is still running.
+	OutlivedBy *rival `json:"outlivedBy,omitempty"`
+	Outlived   string `json:"outlived,omitempty"`
 	// Alone is when the directory formed a single-node cluster, or zero if it did not.
 	Alone time.Time `json:"alone,omitzero"`
 }
 
 func (id *identity) serverID() raft.ServerID { return peer.ID(id.NodeID, id.Incarnation) }
+
+// permanentExclusion returns why the directory can never rejoin its cluster, or nil.
+func (id *identity) permanentExclusion() error {
+	switch {
+	case id.Removed:
+		return &RemovedError{NodeID: id.NodeID, ClusterID: id.ClusterID}
+	case id.Diverged != nil:
+		return id.Diverged
+	case id.Replaced != nil:
+		return id.Replaced
+	case id.Copied != nil:
+		return id.Copied
+	}
+	return nil
+}
 
 // requiredLogEnd returns how far the directory's log must reach.
 func (id *identity) requiredLogEnd() logstore.End {
@@ -115,15 +129,10 @@ func (d *directory) loadIdentity(name string, initialCluster map[string]string) 
 		return err
 	}
 	d.id.Store(id)
+	if err := id.permanentExclusion(); err != nil {
+		return err
+	}
 	switch {
-	case id.Removed:
-		return &RemovedError{NodeID: id.NodeID, ClusterID: id.ClusterID}
-	case id.Diverged != nil:
-		return id.Diverged
-	case id.Replaced != nil:
-		return id.Replaced
-	case id.Copied != nil:
-		return id.Copied
 	case id.OutlivedBy != nil:
 		return id.OutlivedBy.supersededError(d)
 	case name != "" && name != id.NodeID:

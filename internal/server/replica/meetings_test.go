@@ -3,7 +3,9 @@
 package replica
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +14,8 @@ import (
 
 	"github.com/distlock/distlock/internal/server/replica/peer"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // meeting has an old cluster of n1, n2 and n3, and a new one that was made from n1 and has granted a lock. All members are stopped at first.
@@ -38,7 +42,7 @@ const (
 var (
 	loneVoters    = []string{aloneForADay, withLearner, restoredLone}
 	severalVoters = []string{twoVoters, threeVoters, restoredVoters}
-	established   = slices.Concat(loneVoters, severalVoters)
+	replacing     = slices.Concat(loneVoters, severalVoters)
 	oldMembers    = []string{"n2", "n3"}
 )
 
@@ -114,6 +118,14 @@ func (m *meeting) grant(except ...string) *node {
 	return leader
 }
 
+// establish starts the new cluster a day later, and grants a lock there.
+func (m *meeting) establish() {
+	m.t.Helper()
+	time.Sleep(youngHistory)
+	m.boot(m.newMembers...)
+	m.waitConverged(m.grant())
+}
+
 // useOld starts the old cluster, and grants a lock there.
 func (m *meeting) useOld() {
 	m.t.Helper()
@@ -166,6 +178,27 @@ var meetings = []struct {
 	kinds []string
 	run   func(*meeting)
 }{
+	{"0 the old cluster is in use, and an established one starts", replacing, func(m *meeting) {
+		m.establish()
+		m.halt(m.newMembers...)
+		m.useOld()
+		m.boot(m.newMembers...)
+		m.wantOnly(m.newID)
+	}},
+	{"0 everything boots at once, after a snapshot", []string{aloneToday, threeVoters}, func(m *meeting) {
+		m.establish()
+		for _, n := range m.nodes {
+			if err := n.raft.Snapshot().Error(); err != nil {
+				m.t.Fatal(err)
+			}
+		}
+		m.halt(m.newMembers...)
+		m.useOld()
+		m.halt(oldMembers...)
+		m.boot(slices.Concat(oldMembers, m.newMembers)...)
+		m.wantOnly(m.newID)
+		m.wantNeverLed(oldMembers...)
+	}},
 	{"1 the old cluster serves, and a mistaken recovery starts", []string{aloneToday}, func(m *meeting) {
 		m.useOld()
 		m.boot("n1")
@@ -225,13 +258,13 @@ var meetings = []struct {
 		m.separate(false, m.newMembers...)
 		m.wantOnly(m.oldID)
 	}},
-	{"3 the old cluster is in use, and the new one starts", established, func(m *meeting) {
+	{"3 the old cluster is in use, and the new one starts", replacing, func(m *meeting) {
 		m.useOld()
 		m.boot(m.newMembers...)
 		m.wantOnly(m.oldID)
 		m.wantNeverLed(m.newMembers...)
 	}},
-	{"3 the old cluster is in use under a new leader", established, func(m *meeting) {
+	{"3 the old cluster is in use under a new leader", replacing, func(m *meeting) {
 		m.useOld()
 		m.addLeader("n6", memnet.Address())
 		m.boot(m.newMembers...)
@@ -254,7 +287,7 @@ var meetings = []struct {
 		m.net.set(false, bothDirections("n1", "n2", "n3", "n4")...)
 		m.wantOnly(m.oldID)
 	}},
-	{"3 everything boots at once, and the old cluster was in use", established, func(m *meeting) {
+	{"3 everything boots at once, and the old cluster was in use", replacing, func(m *meeting) {
 		m.useOld()
 		m.halt(oldMembers...)
 		m.boot(m.newMembers...)
@@ -275,13 +308,13 @@ var meetings = []struct {
 		m.boot(m.newMembers...)
 		m.wantOnly(m.newID)
 	}},
-	{"6 everything boots at once, and the old cluster is unused", established, func(m *meeting) {
+	{"6 everything boots at once, and the old cluster is unused", replacing, func(m *meeting) {
 		m.boot(oldMembers...)
 		m.boot(m.newMembers...)
 		m.wantOnly(m.newID)
 		m.wantNeverLed(oldMembers...)
 	}},
-	{"7 the new cluster serves, and the old one starts", established, func(m *meeting) {
+	{"7 the new cluster serves, and the old one starts", replacing, func(m *meeting) {
 		m.boot(m.newMembers...)
 		m.grant()
 		m.boot(oldMembers...)
@@ -295,7 +328,7 @@ var meetings = []struct {
 		m.wantOnly(m.newID)
 		m.wantNeverLed(oldMembers...)
 	}},
-	{"8 both serve, and the network heals", established, func(m *meeting) {
+	{"8 both serve, and the network heals", replacing, func(m *meeting) {
 		m.useOld()
 		m.separate(true, m.newMembers...)
 		m.boot(m.newMembers...)
@@ -355,6 +388,62 @@ func TestBriefOutageDoesNotWaitForLostHosts(t *testing.T) {
 	})
 }
 
+// TestEstablishmentPassesToMembersButNotToRecoveries also checks that an established cluster does not search after an outage.
+func TestEstablishmentPassesToMembersButNotToRecoveries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMeeting(t, restoredVoters, false)
+		m.establish()
+		if err := m.leader().raft.Snapshot().Error(); err != nil {
+			t.Fatal(err)
+		}
+		added := m.addLeader("n6", memnet.Address())
+		began := time.Now()
+		added.downSince.Store(new(time.Time))
+		if err := added.supersession.resume(); err != nil || time.Since(began) >= discoveryTime {
+			t.Errorf("resume = %v after %v, want no wait for the old members", err, time.Since(began))
+		}
+		m.halt("n1")
+		m.recover("n1")
+		m.boot("n1")
+		m.wantOnly(m.newID)
+	})
+}
+
+// TestEstablishedClusterStartsBesideEarlierRecovery has the earlier recovery at an address of --initial-cluster.
+func TestEstablishedClusterStartsBesideEarlierRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, configs := recoveredMembers(t, "n2", "n1")
+		m := &meeting{cluster: c, configs: configs, newMembers: []string{"n1"}}
+		m.boot("n2")
+		m.grant()
+		m.halt("n2")
+		m.establish()
+		m.halt("n1")
+		m.boot("n2")
+		m.grant()
+		if err := m.start(configs["n1"]).ForeignPeers(); err != nil {
+			t.Errorf("ForeignPeers = %v, want nil", err)
+		}
+	})
+}
+
+// TestSnapshotOfEarlierBuildEstablishes loads snapshots that have a hold, but no Established field.
+func TestSnapshotOfEarlierBuildEstablishes(t *testing.T) {
+	for age, want := range map[time.Duration]bool{youngHistory - time.Second: false, youngHistory + time.Second: true} {
+		m := machine.NewAt(0, machine.NewestLevel)
+		grant := &machine.Acquire{Request: 1, Names: []string{"job"}, Mode: machine.Exclusive, TTL: 1e9}
+		m.Apply(machine.Batch{Stamp: tokenEpoch.Add(age).UnixNano(), Commands: []machine.Command{grant}})
+		var saved bytes.Buffer
+		if err := (snapshot{note{Origins: []origin{{"old", tokenEpoch}}}, m.Copy()}).write(&saved); err != nil {
+			t.Fatal(err)
+		}
+		f := &fsm{store: lease.NewStore(0), maxLevel: machine.NewestLevel}
+		if err := f.Restore(io.NopCloser(&saved)); err != nil || f.note.Established != want {
+			t.Errorf("grant after %v: Restore = %v, established = %t, want %t", age, err, f.note.Established, want)
+		}
+	}
+}
+
 // TestUnusedRecoveryStopsAtAnyAge covers a leftover that starts first, and would replace the old cluster with its first grant.
 func TestUnusedRecoveryStopsAtAnyAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -412,7 +501,7 @@ func TestClaimOfEarlierBuildIsVerified(t *testing.T) {
 	})
 }
 
-// TestStoppedOldClusterCanBeRecovered follows the advice of old members that have stopped for a leftover.
+// TestStoppedOldClusterCanBeRecovered raises the tokens of old members that have stopped for a leftover.
 func TestStoppedOldClusterCanBeRecovered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMeeting(t, withLearner, true)
@@ -420,7 +509,7 @@ func TestStoppedOldClusterCanBeRecovered(t *testing.T) {
 		leftover := m.grant()
 		m.boot(oldMembers...)
 		advice := waitStopped(t, m.nodes["n2"]).Error()
-		for _, want := range []string{"keep this directory", "run distlock cluster recover"} {
+		for _, want := range []string{"keep this directory", "Raise the tokens"} {
 			if !strings.Contains(advice, want) || strings.Contains(advice, "empty") {
 				t.Errorf("advice = %q, want %q and no emptying", advice, want)
 			}

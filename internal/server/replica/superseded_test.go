@@ -41,7 +41,7 @@ func recoveredMembers(t *testing.T, names ...string) (c *cluster, old string, co
 
 // TestRecoveredMemberIsSuperseded checks that a member recovered by mistake stops once the
 // others have a leader, however it was recovered and started. It stays down, even if they lose
-// their leader, until it is recovered again. A single old member neither stops it nor prevents
+// their leader, until it is reinstated. A single old member neither stops it nor prevents
 // it from starting.
 func TestRecoveredMemberIsSuperseded(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -89,10 +89,10 @@ func TestRecoveredMemberIsSuperseded(t *testing.T) {
 				eventually(t, "the old cluster has no leader", func() bool { return n2.raft.State() != raft.Leader })
 				_, err = c.tryStart(alone)
 				wantSuperseded(err)
-				if way := "distlock cluster recover --data-dir " + alone.Dir; !strings.Contains(err.Error(), way) {
+				if way := "distlock cluster reinstate --data-dir " + alone.Dir; !strings.Contains(err.Error(), way) {
 					t.Errorf("the error does not say how to proceed: %v", err)
 				}
-				if _, err := Recover(RestoreConfig{HoldersStopped: true, Dir: alone.Dir, Now: time.Now()}); err != nil {
+				if _, err := Reinstate(alone.Dir); err != nil {
 					t.Fatal(err)
 				}
 				n1 = c.start(alone)
