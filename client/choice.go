@@ -8,6 +8,7 @@ import (
 
 const (
 	maxStandbys = 2                     // in a cluster of three, one of them is the next leader
+	maxLearned  = 8                     // more than the members of a cluster
 	busyMargin  = 50 * time.Millisecond // the servers are busy if a renewal takes this much more than twice the fastest
 )
 
@@ -23,13 +24,14 @@ const (
 )
 
 // choice decides which endpoint gets the next attempt, and which ones to dial in advance. It does no I/O.
-// conformance/rules/choice.txt specifies it.
+// conformance/rules/choice.txt and grpc.txt specify it.
 type choice[E interface {
 	comparable
 	state() state
 }] struct {
 	endpoints      []E
 	current        E
+	learned        []E           // the endpoints that redirects have added, the next to be forgotten first
 	failed         []E           // since the last success, the most recent one last
 	fastestRenewal time.Duration // 0 before the first
 	isFailing      atomic.Bool   // failed is not empty; the only field that may be read without a lock
@@ -48,18 +50,59 @@ func (c *choice[E]) endRound() {
 	c.isFailing.Store(false)
 }
 
-// chooseNext sets the current endpoint. Ties go in order, starting at the current one.
-func (c *choice[E]) chooseNext() {
+// learn switches to a new leader's address, and forgets the one that has been dormant for longest if there are too many.
+// Once the list is full, it returns the dormant ones to be dialed, so that the next call keeps the live members.
+func (c *choice[E]) learn(leader E) (forgotten, toDial []E) {
+	dormant := c.otherDormant()
+	inUse := without(c.learned, dormant)
+	c.learned = slices.Concat(dormant, inUse, []E{leader})
+	c.endpoints, c.current = append(c.endpoints, leader), leader
+	if len(c.learned) < maxLearned {
+		return nil, nil
+	}
+	forgotten = c.learned[:len(c.learned)-maxLearned]
+	c.learned, c.endpoints, c.failed = without(c.learned, forgotten), without(c.endpoints, forgotten), without(c.failed, forgotten)
+	return forgotten, c.otherDormant()
+}
+
+func without[E comparable](list, unwanted []E) []E {
+	return slices.DeleteFunc(slices.Clone(list), func(e E) bool { return slices.Contains(unwanted, e) })
+}
+
+// isDormant reports whether an endpoint is a former leader's address that is not ready. Its machine may be gone
+// for good, or be the only member that the client still knows.
+func (c *choice[E]) isDormant(e E) bool { return slices.Contains(c.learned, e) && e.state() != ready }
+
+// otherDormant returns the dormant endpoints besides the current one.
+func (c *choice[E]) otherDormant() []E {
+	return slices.DeleteFunc(slices.Clone(c.learned), func(e E) bool { return e == c.current || !c.isDormant(e) })
+}
+
+// chooseNext sets the current endpoint. Ties go in order, starting at the current one. If it chooses a dormant
+// endpoint, it returns the others to be dialed, so that all of them share one silence timeout.
+func (c *choice[E]) chooseNext() (toDial []E) {
+	if c.isDormant(c.current) && c.current.state() == silent {
+		for _, e := range c.otherDormant() {
+			if s := e.state(); s == dialing || s == silent {
+				c.markFailed(e)
+			}
+		}
+	}
 	i := slices.Index(c.endpoints, c.current)
 	inTurn := slices.Concat(c.endpoints[i:], c.endpoints[:i])
 	c.current = slices.MinFunc(inTurn, func(a, b E) int { return slices.Compare(c.rank(a), c.rank(b)) })
+	if c.isDormant(c.current) {
+		return c.otherDormant()
+	}
+	return nil
 }
 
 // rank is lowest for the next endpoint. Every endpoint gets a turn, those in a better state first. After that, the connected ones alternate.
 func (c *choice[E]) rank(e E) []int {
 	s, turn := e.state(), slices.Index(c.failed, e)
 	isLastResort := s >= down || (s != ready && turn >= 0) // a call would probably wait for it in vain
-	if isLastResort {
+	yieldsToReady := c.isDormant(e) && slices.ContainsFunc(c.endpoints, func(other E) bool { return other.state() == ready })
+	if isLastResort || yieldsToReady {
 		return []int{1, turn, int(s)}
 	}
 	return []int{0, turn, int(s)}
@@ -68,9 +111,9 @@ func (c *choice[E]) rank(e E) []int {
 // failOver leaves the current endpoint. Once all connected ones have failed, it returns the others, to be dialed in the background.
 func (c *choice[E]) failOver() (toDial []E) {
 	c.markFailed(c.current)
-	c.chooseNext()
+	toDial = c.chooseNext()
 	if !c.hasFailed(c.current) || c.current.state() != ready {
-		return nil
+		return toDial
 	}
 	return slices.DeleteFunc(slices.Clone(c.endpoints), func(e E) bool { return e.state() == ready })
 }

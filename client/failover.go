@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	maxEndpoints = 32               // limits those that lookups and redirects add
+	maxEndpoints = 32               // limits those that lookups add
 	standbyPause = 15 * time.Second // between dials to an unreachable endpoint that no call needs
 )
 
@@ -19,7 +19,7 @@ func (cs *connections) pick() (*connection, error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if e := cs.current; e.state() == idle && e.conn != nil && e.conn.received.Load() > 0 {
-		cs.chooseNext() // the server has closed the connection, so it has stopped or is a follower by now
+		cs.dialAhead(cs.chooseNext()...) // the server has closed the connection, so it has stopped or is a follower by now
 	}
 	return cs.connect(cs.current)
 }
@@ -39,9 +39,7 @@ func (cs *connections) handleFailure(failed *connection, err *Error) (isNew bool
 		}
 		failed.detour.Load().startSearch()
 	}
-	for _, other := range cs.failOver() {
-		cs.dialAhead(other)
-	}
+	cs.dialAhead(cs.failOver()...)
 	if !cs.hasFailed(cs.current) {
 		return true
 	}
@@ -113,9 +111,11 @@ func (cs *connections) addStandby() {
 	}
 }
 
-// dialAhead connects to an endpoint without making a call wait for it. The caller must hold cs.mu.
-func (cs *connections) dialAhead(e *endpoint) {
-	if conn, err := cs.connect(e); err == nil {
-		cs.probe(conn)
+// dialAhead connects to endpoints without making a call wait for them. The caller must hold cs.mu.
+func (cs *connections) dialAhead(endpoints ...*endpoint) {
+	for _, e := range endpoints {
+		if conn, err := cs.connect(e); err == nil {
+			cs.probe(conn)
+		}
 	}
 }

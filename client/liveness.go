@@ -95,7 +95,7 @@ func (cs *connections) handleSilence(conn *connection, received uint64) bool {
 		conn.markSilent(received)
 		conn.interrupt(&Error{Code: codes.Unavailable, Message: e.describeSilence(), rerouted: true})
 		cs.markFailed(e)
-		cs.chooseNext()
+		cs.dialAhead(cs.chooseNext()...)
 	}
 	return step != stepSwitch
 }

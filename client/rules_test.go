@@ -184,12 +184,14 @@ func (c *ruleCase) applyToChoice(event string, args []string, d time.Duration) (
 		if choice.hasFailed(choice.current) {
 			action = fmt.Sprint("retry ", choice.current.number)
 		}
-		if len(toDial) > 0 {
-			action += " dial"
+		action += listEndpoints("dial", toDial)
+	case "learned":
+		for _, arg := range args {
+			number, _ := strconv.Atoi(arg)
+			forgotten, toDial := choice.learn(&fakeEndpoint{number: number})
+			action += listEndpoints("forget", forgotten) + listEndpoints("dial", toDial)
 		}
-		for _, e := range toDial {
-			action += fmt.Sprint(" ", e.number)
-		}
+		return strings.TrimSpace(action)
 	case "succeeded":
 		choice.endRound()
 	case "renewed":
@@ -198,6 +200,13 @@ func (c *ruleCase) applyToChoice(event string, args []string, d time.Duration) (
 		return "an unknown event"
 	}
 	return action
+}
+
+func listEndpoints(verb string, endpoints []*fakeEndpoint) string {
+	if len(endpoints) == 0 {
+		return ""
+	}
+	return " " + verb + " " + strings.Join(mapSlice(endpoints, func(e *fakeEndpoint) string { return strconv.Itoa(e.number) }), " ")
 }
 
 func retryOrFail(code codes.Code, message, when string) (action string) {

@@ -525,6 +525,25 @@ async def test_redirect_goes_straight_to_a_standby(net: Network) -> None:
 
 
 @virtual
+async def test_old_client_finds_the_last_member_that_it_knows(net: Network) -> None:
+    client, leaders = connect(A), [A, *(f"192.0.2.{i}" for i in range(100, 140))]
+    survivor = leaders[-2]
+    for former, leader in zip(leaders, leaders[1:]):
+        net.servers[former].leader = f"{leader}:1"
+        await client.get("a")
+        for link in net.servers[former].links:
+            link.abort()
+        net.unreachable.append(former)
+    await asyncio.sleep(60)
+    net.unreachable.remove(survivor)
+    net.servers[survivor].leader, net.servers[leaders[-1]].is_frozen = None, True
+    began = net.time()
+    await client.get("a")
+    assert net.time() - began < 3
+    assert sum(net.servers[name].dials[-1] >= began for name in leaders) <= 9
+
+
+@virtual
 async def test_renewal_is_retried_quickly_during_an_election(net: Network) -> None:
     net.ttl = 30
     lock = await connect(A).lock("a", ttl=30).acquire()

@@ -31,6 +31,10 @@ def dial_or_wait(dials: bool) -> str:
     return "dial" if dials else "wait"
 
 
+def list_endpoints(verb: str, endpoints: List[Endpoint]) -> str:
+    return f" {verb} " + " ".join(str(endpoint.number) for endpoint in endpoints) if endpoints else ""
+
+
 def after_refusal(reason: str, executed: str, attempt: str, id: str, lowest: str) -> str:
     error = from_failure(stream_pb2.Failure(code=Code.RESOURCE_EXHAUSTED, reason=reason.strip("-"), metadata={"executed": executed}))
     request = pb.AcquireRequest(attempt=1 if attempt == "first" else 2, request_id=int(id), lowest_open_request_id=int(lowest))
@@ -67,6 +71,9 @@ class Case:
             for endpoint, state in zip(self.choice.all, arguments):
                 endpoint.state = State[state.upper()]
             return None
+        if event == "learned" and self.choice:
+            steps = [self.choice.learn(Endpoint(int(number), State.READY)) for number in arguments]
+            return "".join(list_endpoints("forget", forgotten) + list_endpoints("dial", to_dial) for forgotten, to_dial in steps)
         seconds = float(arguments[0]) / 1000 if arguments else math.nan
         if event in ("round", "repeat"):
             return milliseconds(round_pause(seconds) if event == "round" else repeat_after(seconds))
@@ -109,9 +116,8 @@ class Case:
 
     def apply_to_choice(self, choice: Choice[Endpoint], event: str, seconds: float) -> Optional[str]:
         def fail() -> str:
-            to_dial = [endpoint.number for endpoint in choice.fail_over()]
-            words = ["retry" if choice.current in choice.failed else "use", choice.current.number]
-            return " ".join(map(str, [*words, "dial", *to_dial] if to_dial else words))
+            to_dial = choice.fail_over()
+            return list_endpoints("retry" if choice.current in choice.failed else "use", [choice.current]) + list_endpoints("dial", to_dial)
 
         return {"failed": fail, "succeeded": choice.end_round, "renewed": lambda: dial_or_wait(choice.renewed(seconds) and choice.needs_standby)}[event]()
 

@@ -18,7 +18,7 @@ from .errors import CONNECTION_LOST, NO_RESPONSE, TransientError
 from .hosts import Host
 from .silence import MAX_ADAPTIVE_TIMEOUT, Circumstances, RenewalWatch, Silence
 
-MAX_ENDPOINTS = 32  # limits those that lookups and redirects add
+MAX_ENDPOINTS = 32  # limits those that lookups add
 STANDBY_PAUSE = 15.0  # seconds between dials of an endpoint that no call needs
 
 
@@ -141,7 +141,7 @@ class Endpoints(Choice[Endpoint]):
         if connection and not connection.error and not connection.is_silent:
             return connection
         if connection and self.current.state is State.IDLE:  # the server has closed it, so it has stopped or is a follower by now
-            self.choose_next()
+            self._dial_ahead(*self.choose_next())
         return self.connect(self.current)
 
     def connect(self, endpoint: Endpoint) -> Connection:
@@ -158,14 +158,17 @@ class Endpoints(Choice[Endpoint]):
             return None
         host = Host(advertised)
         listed = next((endpoint for endpoint in self.all if endpoint.is_at(host)), None)
-        return listed or (Endpoint(host, 0, self._tls) if len(self.all) < MAX_ENDPOINTS else None)
+        return listed or Endpoint(host, 0, self._tls)
 
     def switch_to(self, endpoint: Endpoint) -> None:
         """Makes an endpoint the current one."""
-        if endpoint not in self.all:
-            self.all.append(endpoint)
-        previous, self.current = self.current, endpoint
+        previous = self.current
+        forgotten, to_dial = ([], []) if endpoint in self.all else self.learn(endpoint)
+        self.current = endpoint
         self._move_calls(previous)
+        for former in forgotten:
+            former.close()
+        self._dial_ahead(*to_dial)
 
     def _move_calls(self, previous: Endpoint) -> None:
         """Fails the pending calls if the current endpoint has changed, so that they are retried there."""
@@ -183,14 +186,13 @@ class Endpoints(Choice[Endpoint]):
         connection.is_silent = True
         self.mark_failed()
         connection.interrupt(NO_RESPONSE)
-        self.choose_next()
+        self._dial_ahead(*self.choose_next())
 
     def leave_if_ignored(self, ttl: float) -> None:
         """Fails over if the current server ignores renewals. The pending ones still count if they succeed."""
         connection = self.current.connection
         if connection and self.renewals.leave(connection, connection.heard, now(), ttl, self._is_lone):
-            for endpoint in self.fail_over():
-                self._dial_ahead(endpoint)
+            self._dial_ahead(*self.fail_over())
 
     def handle_failure(self, connection: Optional[Connection], error: TransientError) -> None:
         """Chooses the endpoint for the next attempt, unless another call has already handled the failure."""
@@ -204,8 +206,7 @@ class Endpoints(Choice[Endpoint]):
             return
         to_dial = self.fail_over()
         self._move_calls(failed)
-        for endpoint in to_dial:
-            self._dial_ahead(endpoint)
+        self._dial_ahead(*to_dial)
         # A lone endpoint may be a load balancer, which picks a member for each connection.
         has_no_leader = (error.reason == "NOT_LEADER" and not error.leader) or str(error) == NO_RESPONSE
         if has_no_leader and self._is_lone and self.current in self.failed and self._rebalances.allow(now()):
@@ -213,7 +214,7 @@ class Endpoints(Choice[Endpoint]):
 
     def record_success(self) -> None:
         """Ends a round of failures."""
-        if self.failed:
+        if self.failed or self.failing_since > -math.inf:  # the endpoint that failed may have been forgotten
             self.end_round()
             self.failing_since, self.saw_silence, self._rebalances = -math.inf, False, DialLimit(MAX_REBALANCE_PAUSE)
 
@@ -229,9 +230,10 @@ class Endpoints(Choice[Endpoint]):
         if due:
             self._dial_ahead(rng.choice(due))
 
-    def _dial_ahead(self, endpoint: Endpoint) -> None:
-        self.connect(endpoint)
-        endpoint.probe()
+    def _dial_ahead(self, *endpoints: Endpoint) -> None:
+        for endpoint in endpoints:
+            self.connect(endpoint)
+            endpoint.probe()
 
     def close(self) -> None:
         """Closes all connections."""
