@@ -83,7 +83,8 @@ func (w *world) startCluster(size int) {
 	var voters []string
 	for i := range count {
 		name := fmt.Sprint("n", i+1)
-		m := &member{name: name, client: w.network.Address(name), peer: w.network.Address(name), http: w.network.Address(name)}
+		m := &member{name: name, peer: w.network.Address(name), http: w.network.Address(name)}
+		w.assignAddress(m)
 		m.inService, m.clockRate = i < size, w.clockRate()
 		w.members = append(w.members, m)
 		if m.inService {

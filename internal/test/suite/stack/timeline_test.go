@@ -95,6 +95,9 @@ func (m moment) syncTime(member string) time.Duration {
 }
 
 func (m moment) link(from, to string) memnet.Link {
+	if to == deletedHost {
+		return memnet.Down
+	}
 	state := memnet.Up
 	for _, f := range m.faults {
 		atEitherEnd := f.host == from || f.host == to
