@@ -22,6 +22,7 @@ import org.jspecify.annotations.Nullable;
 @SuppressWarnings("FutureReturnValueIgnored")
 final class EventStream implements HttpResponse.BodySubscriber<String> {
     private final CompletableFuture<Flow.Subscription> subscription = new CompletableFuture<>();
+    private final CompletableFuture<Boolean> closed = new CompletableFuture<>();
     private final Queue<ByteBuffer> chunks = new ConcurrentLinkedQueue<>();
     private final ByteArrayOutputStream line = new ByteArrayOutputStream();
     private final StringBuilder data = new StringBuilder();
@@ -83,7 +84,12 @@ final class EventStream implements HttpResponse.BodySubscriber<String> {
     }
 
     void close() {
-        subscription.thenAccept(Flow.Subscription::cancel);
+        subscription.thenAccept(Flow.Subscription::cancel).whenComplete((result, failure) -> closed.complete(true));
+    }
+
+    /** Runs an action once, after close has ended the connection. */
+    void afterClose(Runnable action) {
+        closed.thenRun(action);
     }
 
     private @Nullable String nextLine() {

@@ -1,6 +1,7 @@
 package io.github.distlock;
 
 import java.net.http.HttpClient;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Set;
@@ -13,33 +14,31 @@ import org.jspecify.annotations.Nullable;
  * refers to the application's class loader, and through the application's static fields to the HttpClient itself.
  */
 final class HttpClients {
-    // The sets are weak, so that the garbage collector still stops a client that the endpoint has replaced.
+    // The sets are weak, so that the garbage collector still stops the client of an address that is no longer used.
     private final Set<HttpClient> clients = Collections.newSetFromMap(new WeakHashMap<>());
     private final Set<Thread> selectors = Collections.newSetFromMap(new WeakHashMap<>());
     /** The endpoints' references. On newer JDKs, even a stopped client keeps the class loader alive while one refers to it. */
-    private final Set<AtomicReference<@Nullable HttpClient>> references = Collections.newSetFromMap(new WeakHashMap<>());
+    private final Set<AtomicReference<@Nullable SharedHttpClient>> references = Collections.newSetFromMap(new WeakHashMap<>());
     /** The number of requests and sockets in progress. */
     private int uses;
     private boolean closed;
 
-    /** Builds a client, and stores it in the reference until it stops. The caller must be between beginUse and endUse. */
-    HttpClient start(HttpClient.Builder builder, AtomicReference<@Nullable HttpClient> reference) {
+    /** Builds a client. The reference is cleared when all clients stop. The caller must be between beginUse and endUse. */
+    SharedHttpClient start(HttpClient.Builder builder, AtomicReference<@Nullable SharedHttpClient> reference) {
         HttpClient client = builder.build();
         // Java 17 cannot close a client, but its selector exits on an interrupt. The client's text ends with the ID in that thread's name.
         String name = client.toString().replaceFirst(".*\\((\\d+)\\)$", "HttpClient-$1-SelectorManager");
         Thread[] threads = new Thread[2 * Thread.activeCount() + 16];
         int count = Thread.enumerate(threads);
+        Thread selector = Arrays.stream(threads, 0, count).filter(thread -> thread.getName().equals(name)).findAny().orElse(null);
         synchronized (this) {
-            reference.set(client);
             references.add(reference);
             clients.add(client);
-            for (int i = 0; i < count; i++) {
-                if (threads[i].getName().equals(name)) {
-                    selectors.add(threads[i]);
-                }
+            if (selector != null) {
+                selectors.add(selector);
             }
         }
-        return client;
+        return new SharedHttpClient(client, selector);
     }
 
     synchronized void beginUse() {
