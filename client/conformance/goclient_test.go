@@ -27,6 +27,13 @@ func transportOptions(transport string) []client.Option {
 	return nil
 }
 
+func tokenOptions(file string) []client.Option {
+	if file == "" {
+		return nil
+	}
+	return []client.Option{client.WithTokenFile(file)}
+}
+
 // errUnknown is the error of a command for a lock or lease that the program does not have.
 var errUnknown = errors.New("the program has no such lock or lease")
 

@@ -36,7 +36,7 @@ type process struct {
 
 // startProcess starts a program for one case.
 func (c testCase) startProcess(t testing.TB, endpoint string) (player, error) {
-	p, err := launch(t, endpoint, c.transport)
+	p, err := launch(t, endpoint, c.transport, c.tokenFile)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (s *sharedProcess) connect(t testing.TB, endpoint string) (_ player, err er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.process == nil {
-		if s.process, err = launch(s.t, endpoint, ""); err != nil {
+		if s.process, err = launch(s.t, endpoint, "", ""); err != nil {
 			return nil, err
 		}
 	}
@@ -109,14 +109,14 @@ func (c namedClient) begin(do string, args answer) <-chan answer {
 }
 
 // launch starts the client under test, with an endpoint as its last argument.
-func launch(t testing.TB, endpoint, transport string) (*process, error) {
+func launch(t testing.TB, endpoint, transport, tokenFile string) (*process, error) {
 	command := strings.Fields(*program)
 	if len(command) == 0 {
 		command = []string{os.Args[0]}
 	}
 	p := &process{open: make(map[int]chan answer)}
 	p.cmd = exec.Command(command[0], append(command[1:], programEndpoint(endpoint))...)
-	p.cmd.Env = append(os.Environ(), goClientEnv+"="+transport)
+	p.cmd.Env = append(os.Environ(), goClientEnv+"="+transport, tokenFileEnv+"="+tokenFile)
 	p.cmd.Stderr = os.Stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var err error
@@ -157,7 +157,7 @@ func (c *jumpingClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) 
 
 // startInProcess runs the Go client's program in this process.
 func (c testCase) startInProcess(t testing.TB, endpoint string) (player, error) {
-	return c.startGoProgram(t, endpoint)
+	return c.startGoProgram(t, endpoint, tokenOptions(c.tokenFile)...)
 }
 
 func (c testCase) startGoProgram(t testing.TB, endpoint string, opts ...client.Option) (player, error) {

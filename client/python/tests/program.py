@@ -94,7 +94,8 @@ class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv)
+        token_file = os.environ.get("DISTLOCK_TOKEN_FILE") or None
+        self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv, token_file=token_file)
         self.locks: Dict[str, distlock.HeldLock] = {}
         self.leases: Dict[str, distlock.Lease] = {}
         self.lost: Dict[str, threading.Event] = {}

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import os
 import sys
 import time
 from typing import Any, AsyncIterator, Dict, List, Set
@@ -16,7 +17,8 @@ class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv)
+        token_file = os.environ.get("DISTLOCK_TOKEN_FILE") or None
+        self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv, token_file=token_file)
         self.locks: Dict[str, distlock.AsyncHeldLock] = {}
         self.leases: Dict[str, distlock.AsyncLease] = {}
         self.lost: Dict[str, asyncio.Event] = {}

@@ -57,6 +57,7 @@ class Program {
     this.client = new Distlock(endpoint, {
       owner: "client",
       timeout: "5s",
+      tokenFile: process.env.DISTLOCK_TOKEN_FILE || undefined,
       unary: process.argv.includes("--unary"),
       onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)),
     });

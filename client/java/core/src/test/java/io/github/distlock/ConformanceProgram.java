@@ -8,6 +8,7 @@ import com.grack.nanojson.JsonParserException;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
@@ -38,8 +39,10 @@ final class ConformanceProgram implements AutoCloseable {
     private final Distlock client;
 
     ConformanceProgram(String urls, boolean unary) {
-        client = Distlock.builder(urls.split(",")).unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock)
-                .onWarning(w -> warned.addAll(w.names())).build();
+        Distlock.Builder builder = Distlock.builder(urls.split(",")).unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock)
+                .onWarning(w -> warned.addAll(w.names()));
+        String tokenFile = System.getenv().getOrDefault("DISTLOCK_TOKEN_FILE", "");
+        client = tokenFile.isEmpty() ? builder.build() : builder.tokenFile(Path.of(tokenFile)).build();
     }
 
     public static void main(String[] args) throws IOException {
