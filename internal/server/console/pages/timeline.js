@@ -90,7 +90,7 @@ export class Timeline {
   #version(lock) {
     const { live, may } = this.#app;
     const watched = live.state !== 'polling' && this.#name.startsWith(live.prefix) && may('watch', this.#name);
-    return [live.state === 'lost', watched ? this.#events : [lock.lastToken, lock.holderCount, lock.waiterCount, lock.minHold]].join();
+    return [live.state === 'lost', watched ? [live.loads, this.#events] : [lock.lastToken, lock.holderCount, lock.waiterCount, lock.minHold]].join();
   }
 
   /** @param {Lock} lock @returns {Promise<void>} */
