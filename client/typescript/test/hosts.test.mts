@@ -61,3 +61,17 @@ test("a dropped client keeps its thread only while it holds a lock", async () =>
     clearInterval(collector);`;
   assert.equal(await output(script, { flags: ["--expose-gc"] }), "WAIT_TIMEOUT true\n");
 });
+
+test("a closed client is garbage collected", async () => {
+  const script = `
+    async function useAndClose() {
+      const client = connect();
+      await client.using("collected", {}, () => undefined);
+      await client.close();
+      return new WeakRef(client);
+    }
+    const client = await useAndClose();
+    for (let turn = 0; turn < 10; turn++) await new Promise(setImmediate).then(() => gc());
+    console.log(client.deref());`;
+  assert.equal(await output(script, { flags: ["--expose-gc"] }), "undefined\n");
+});
