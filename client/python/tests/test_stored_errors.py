@@ -83,7 +83,7 @@ def test_a_handler_can_identify_the_lost_lock(ended: Ended) -> None:
 
 
 def test_the_error_of_a_shared_status_request_is_copied(distlock_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    shared = distlock.UnauthenticatedError("the token has expired", "UNAUTHENTICATED")
+    shared = distlock.UnauthenticatedError("the token has expired", "TOKEN_EXPIRED")
 
     async def fail(_: object) -> None:
         raise shared
