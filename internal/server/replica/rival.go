@@ -40,7 +40,8 @@ func (r *rival) supersededError(d *directory) error {
 	if r.Rebuilt {
 		relation = "has replaced it through a recovery or restore"
 	}
-	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which %s: this member will not start until you choose one, so keep this directory; "+
+	return permanentErrorf("data directory %s belongs to cluster %s, but %w, which %s: this member will not start until you choose one, so keep this directory "+
+		"(see \"If the old cluster comes back\" in the manual); "+
 		"to keep cluster %s, stop and disable all members of the other, make sure that its lock holders have stopped, "+
 		"then, on each stopped member, run distlock cluster reinstate --data-dir %s and start it (%s); to keep the other, %s",
 		d.path, id.ClusterID, r.clusterError(), relation, id.ClusterID, d.path, r.tokenAdvice(id), r.rejoinAdvice(d))
@@ -74,8 +75,8 @@ func (r *rival) rejoinAdvice(d *directory) (advice string) {
 	}
 	if r.Lower {
 		advice += fmt.Sprintf("; but if this member has granted locks, guards will reject that cluster's lower tokens: "+
-			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force, "+
-			"start this member, and let the others join it with new directories", d.path, name)
+			"in that case, run distlock cluster backup FILE there, stop its members, run distlock cluster restore FILE --data-dir %s --node-id %s --force "+
+			"on this machine only, start this member, and let the others join it with new directories", d.path, name)
 	}
 	return advice
 }
