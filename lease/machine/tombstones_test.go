@@ -158,13 +158,17 @@ func TestReleasedBatchesTakeNoMemory(t *testing.T) {
 	for i := range 50 {
 		names = append(names, fmt.Sprintf("orders/%03d", i))
 	}
-	for level, wantFree := range map[Level]bool{NewestLevel: true, LevelSteppedEnds - 1: false} {
+	for level, wantFree := range map[Level]bool{NewestLevel: true, LevelSteppedEnds: true, LevelSteppedEnds - 1: false} {
 		m := NewAt(0, level)
 		applyAll(m, &Acquire{Request: 1, TTL: 9, Names: names, Mode: Exclusive}, &Release{Name: names[0], Token: 1})
 		if bytes := m.Counts().Bytes; (bytes == 0) != wantFree {
 			t.Errorf("level %d: %d bytes remain, want none: %t", level, bytes, wantFree)
 		}
+		m.Raise(NewestLevel)
 		m = restored(t, snapshotOf(t, m))
+		if r := applyAll(m, &Release{Name: "ledger", Token: 1}).Results[0]; r.Refusal == nil && level != LevelSteppedEnds {
+			t.Errorf("level %d: the release of another lock with that token succeeded, want a refusal", level)
+		}
 		if r := applyAll(m, &Release{Name: names[49], Token: 1}).Results[0]; r.Refusal != nil {
 			t.Errorf("level %d: retry = %v, want success", level, r.Refusal)
 		}
