@@ -1,6 +1,7 @@
 package clienttest_test
 
 import (
+	"fmt"
 	"log"
 	"os"
 	"testing"
@@ -16,6 +17,25 @@ func TestStart(t *testing.T) { checkLockExpires(t, clienttest.Start(t)) }
 
 func TestStartInBubble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { checkLockExpires(t, clienttest.StartInBubble(t)) })
+}
+
+func TestLargeLeaseEndsWithoutAdvance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clienttest.StartInBubble(t).Client(t)
+		lease, err := c.Grant(t.Context(), time.Minute)
+		for i := 0; i < 600 && err == nil; i++ {
+			_, err = lease.Acquire(t.Context(), fmt.Sprint("orders/", i))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lease.Revoke(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if s, err := c.Admin().Status(t.Context()); err != nil || s.Locks != 0 {
+			t.Errorf("status = %+v, %v, want no locks", s, err)
+		}
+	})
 }
 
 func TestUnusedServerStopsCleanly(t *testing.T) { clienttest.Start(t) }
