@@ -354,6 +354,9 @@ func (w *writer) answer(r *lease.Reply) *pb.Answer {
 		w.done.Id, w.done.Result = r.Tag, released
 		return &w.done
 	}
+	if r.Op == lease.OpRevokeLease && r.Err == nil && w.cfg.Manager.IsEnding(r.Lease) {
+		return &pb.Answer{Id: r.Tag, Result: &pb.Answer_Revoke{Revoke: &pb.RevokeResponse{Freeing: true}}}
+	}
 	return answer(r)
 }
 

@@ -663,7 +663,7 @@ class Hold(_message.Message):
     def __init__(self, token: _Optional[int] = ..., lease_id: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., mode: _Optional[_Union[Mode, str]] = ..., locks: _Optional[_Iterable[_Union[HeldLock, _Mapping]]] = ..., request_id: _Optional[int] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., permits: _Optional[int] = ..., hold_at_most: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Holder(_message.Message):
-    __slots__ = ["actor", "floor", "handed_over_by", "hold_at_most", "hold_remaining", "lease_id", "lock_delay", "metadata", "metadata_revision", "mode", "owner", "permits", "principal", "recall", "since", "slots", "token"]
+    __slots__ = ["actor", "floor", "handed_over_by", "hold_at_most", "hold_remaining", "lease_ended", "lease_id", "lock_delay", "metadata", "metadata_revision", "mode", "owner", "permits", "principal", "recall", "since", "slots", "token"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -676,6 +676,7 @@ class Holder(_message.Message):
     HANDED_OVER_BY_FIELD_NUMBER: _ClassVar[int]
     HOLD_AT_MOST_FIELD_NUMBER: _ClassVar[int]
     HOLD_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ENDED_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     LOCK_DELAY_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
@@ -693,6 +694,7 @@ class Holder(_message.Message):
     handed_over_by: int
     hold_at_most: _duration_pb2.Duration
     hold_remaining: _duration_pb2.Duration
+    lease_ended: bool
     lease_id: int
     lock_delay: _duration_pb2.Duration
     metadata: _containers.ScalarMap[str, str]
@@ -705,7 +707,7 @@ class Holder(_message.Message):
     since: _timestamp_pb2.Timestamp
     slots: _containers.RepeatedScalarFieldContainer[int]
     token: int
-    def __init__(self, token: _Optional[int] = ..., floor: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., lock_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., metadata_revision: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., hold_at_most: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., floor: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., lock_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., metadata_revision: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., hold_at_most: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., lease_ended: bool = ...) -> None: ...
 
 class Issuer(_message.Message):
     __slots__ = ["audience", "keys", "name", "trouble", "url"]
@@ -987,11 +989,12 @@ class OwnerUsage(_message.Message):
     def __init__(self, owner: _Optional[str] = ..., used: _Optional[int] = ...) -> None: ...
 
 class Party(_message.Message):
-    __slots__ = ["blockers", "hold_remaining", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits", "waits_inferred"]
+    __slots__ = ["blockers", "hold_remaining", "lease_ended", "lease_id", "lease_remaining", "mode", "name", "owner", "permits", "principal", "recall", "renewal", "since", "token", "truncated", "waits", "waits_inferred"]
     class Renewal(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = []
     BLOCKERS_FIELD_NUMBER: _ClassVar[int]
     HOLD_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ENDED_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_REMAINING_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
@@ -1011,6 +1014,7 @@ class Party(_message.Message):
     WAITS_INFERRED_FIELD_NUMBER: _ClassVar[int]
     blockers: _containers.RepeatedCompositeFieldContainer[Blocker]
     hold_remaining: _duration_pb2.Duration
+    lease_ended: bool
     lease_id: int
     lease_remaining: _duration_pb2.Duration
     mode: Mode
@@ -1025,7 +1029,7 @@ class Party(_message.Message):
     truncated: bool
     waits: _containers.RepeatedScalarFieldContainer[int]
     waits_inferred: bool
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: bool = ..., waits_inferred: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: bool = ..., waits_inferred: bool = ..., lease_ended: bool = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ["asked_limit", "by", "by_principal", "cause", "circle", "current_token", "ended_at", "field", "granted_since", "last_token", "lease_id", "limit", "name", "obstacles", "reason", "reason_given", "revision", "token"]
@@ -1200,8 +1204,10 @@ class RevokeRequest(_message.Message):
     def __init__(self, lease_id: _Optional[int] = ..., by: _Optional[str] = ..., own: bool = ..., reason: _Optional[str] = ..., postpone: bool = ..., resume: bool = ...) -> None: ...
 
 class RevokeResponse(_message.Message):
-    __slots__ = []
-    def __init__(self) -> None: ...
+    __slots__ = ["freeing"]
+    FREEING_FIELD_NUMBER: _ClassVar[int]
+    freeing: bool
+    def __init__(self, freeing: bool = ...) -> None: ...
 
 class SetMetadataRequest(_message.Message):
     __slots__ = ["lease_id", "metadata", "name", "replaces", "token"]
@@ -1359,7 +1365,7 @@ class Verdict(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., rules: _Optional[str] = ..., declared: bool = ..., met: bool = ..., cause: _Optional[str] = ..., reason: _Optional[str] = ..., last_success_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Waiter(_message.Message):
-    __slots__ = ["actor", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since"]
+    __slots__ = ["actor", "lease_ended", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1368,6 +1374,7 @@ class Waiter(_message.Message):
         value: str
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     ACTOR_FIELD_NUMBER: _ClassVar[int]
+    LEASE_ENDED_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
@@ -1378,6 +1385,7 @@ class Waiter(_message.Message):
     REASON_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     actor: str
+    lease_ended: bool
     lease_id: int
     limit: int
     metadata: _containers.ScalarMap[str, str]
@@ -1387,7 +1395,7 @@ class Waiter(_message.Message):
     principal: str
     reason: WaitReason
     since: _timestamp_pb2.Timestamp
-    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., reason: _Optional[_Union[WaitReason, str]] = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., lease_ended: bool = ...) -> None: ...
 
 class WatchRequest(_message.Message):
     __slots__ = ["from_revision", "prefix"]
