@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/distlock/distlock/internal/division"
 )
 
 // request applies an acquisition of one lock with a new request ID. It is exclusive by default.
@@ -116,7 +114,6 @@ func TestAwaitedLocksAreFreedFirst(t *testing.T) {
 
 // TestMembershipEndsBeforeItems uses a worker that is changing its list, whose second membership is among its items.
 func TestMembershipEndsBeforeItems(t *testing.T) {
-	const group = division.Group("team/outbox")
 	for name, commands := range map[string][]Command{
 		"expiry":          {&ExpireLeases{Leases: []LeaseID{1}, Term: 1}},
 		"bulk revocation": {&RevokeLease{Lease: 1, Postpone: true}, &RevokeLease{Lease: 1, Resume: true}},
@@ -125,9 +122,9 @@ func TestMembershipEndsBeforeItems(t *testing.T) {
 		id := leaseWithLocks(m, 0)
 		var want, got []string
 		for _, digest := range []string{"0000000a", "0000000b"} {
-			member := group.MemberLock(uint64(id), division.List{Digest: digest})
+			member := "team/outbox/workers/1/1024-" + digest
 			request(m, member, Acquire{Lease: id})
-			addLocks(m, id, group.ItemLock(digest), 2*StepLocks)
+			addLocks(m, id, "team/outbox/items/"+digest, 2*StepLocks)
 			want = append(want, member)
 		}
 		for _, e := range applyAll(m, commands...).Events {
