@@ -29,6 +29,17 @@ func init() {
 			return call(request)
 		})
 	}
+	// postponerevoke postpones every revocation, so that the locks remain as those of a very large lease do.
+	commands["postponerevoke"] = func(ts *testscript.TestScript, _ bool, _ []string) {
+		proxy(ts, func(_ context.Context, method string, request []byte, call func([]byte) ([]byte, error)) ([]byte, error) {
+			var r pb.RevokeRequest
+			if method == pb.LeaseService_Revoke_FullMethodName && proto.Unmarshal(request, &r) == nil {
+				r.Postpone = true
+				request, _ = proto.Marshal(&r)
+			}
+			return call(request)
+		})
+	}
 	// refuserevoke REASON [CLUSTER] rejects the next revocation.
 	commands["refuserevoke"] = func(ts *testscript.TestScript, _ bool, args []string) {
 		var done atomic.Bool

@@ -141,7 +141,9 @@ func describeHolders(k client.LockInfo) (format string, names []string) {
 		if k.HolderCount > 1 {
 			format += fmt.Sprintf(" (+%d)", k.HolderCount-1)
 		}
-		if slices.ContainsFunc(k.Holders, func(h client.Holder) bool { return h.Recall != nil }) {
+		if isBeingFreed(k) {
+			format += ", being freed"
+		} else if slices.ContainsFunc(k.Holders, func(h client.Holder) bool { return h.Recall != nil }) {
 			format += ", recalled"
 		}
 		return format, []string{cmp.Or(k.Holders[0].Owner, visiblePrincipal(k.Holders[0].Principal), unnamedClient)}

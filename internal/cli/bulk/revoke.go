@@ -32,6 +32,7 @@ type Revocation struct {
 	Timeout time.Duration // for retries at an overloaded server, and for finishing after an interrupt
 
 	Revoked, Denied atomic.Int64
+	Freeing         atomic.Int64 // revoked leases whose locks were not all free at the last response
 
 	mu        sync.Mutex
 	answered  map[uint64]bool // has an entry for each lease that the first pass has reached
@@ -166,7 +167,10 @@ func isGone(err error) bool {
 // revoke revokes one lease, and retries while the server is overloaded.
 func (b *Revocation) revoke(ctx context.Context, id uint64, request client.RevokeRequest) error {
 	for began := time.Now(); ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		err := b.Client.Admin().RevokeLease(ctx, id, request)
+		result, err := b.Client.Admin().RevokeWithResult(ctx, id, request)
+		if result.Freeing && !request.Postpone {
+			b.Freeing.Add(1)
+		}
 		if !errors.Is(err, client.ErrExhausted) || time.Since(began) >= b.Timeout {
 			return err
 		}

@@ -49,8 +49,11 @@ func CheckEdit(ctx context.Context, c *client.Client, cfg Config, edit Edit, out
 // confirmedHold returns owner's reported hold of a file's lock, or an error with the next step.
 func confirmedHold(k client.LockInfo, owner, file string) (client.Holder, error) {
 	advice := fmt.Sprintf("call distlock's acquire tool with files [%q], then read the file again", file)
-	i := slices.IndexFunc(k.Holders, func(h client.Holder) bool { return h.Owner == owner })
+	isOwn := func(h client.Holder) bool { return h.Owner == owner }
+	i := slices.IndexFunc(k.Holders, func(h client.Holder) bool { return isOwn(h) && !h.LeaseEnded })
 	switch {
+	case i < 0 && slices.ContainsFunc(k.Holders, isOwn):
+		return client.Holder{}, fmt.Errorf("this session has lost the lock %s, because its lease has ended; %s", quoteNames(k.Name), advice)
 	case i < 0:
 		mismatch := "use different locks: ask the user to pass both the same --project and --endpoints"
 		if len(k.Holders) > 0 {

@@ -109,3 +109,13 @@ func TestHookFailsClosed(t *testing.T) {
 		check("a", edit, "cannot check *unreachable*")
 	})
 }
+
+func TestHoldOfEndedLease(t *testing.T) {
+	holder := client.Holder{Owner: "ann", Metadata: map[string]string{reportedKey: "1"}, LeaseEnded: true}
+	k := client.LockInfo{Name: "a", Holders: []client.Holder{holder}, HolderCount: 1}
+	for owner, want := range map[string]string{"ann": "has lost the lock", "bob": "is being freed"} {
+		if _, err := confirmedHold(k, owner, "a"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("edit by %s = %v, want an error with %q", owner, err, want)
+		}
+	}
+}

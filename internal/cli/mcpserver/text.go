@@ -71,6 +71,10 @@ func describeLock(k client.LockInfo, actor string) string {
 		if actor != "" && h.Actor == actor {
 			owner = "this session"
 		}
+		if h.LeaseEnded {
+			parts = append(parts, fmt.Sprintf("the hold of %s is being freed, because its lease has ended", owner))
+			continue
+		}
 		parts = append(parts, fmt.Sprintf("held by %s since %s (%v ago)%s", owner, h.Since.UTC().Format(time.RFC3339),
 			max(time.Since(h.Since), 0).Round(time.Second), optional(", reason ", h.Metadata[reasonKey])))
 	}
@@ -81,12 +85,14 @@ func describeLock(k client.LockInfo, actor string) string {
 		parts = append(parts, fmt.Sprintf("closed for another %v", k.MinHoldRemaining.Round(time.Second)))
 	case k.DelayRemaining > 0:
 		parts = append(parts, fmt.Sprintf("unavailable for another %v", k.DelayRemaining.Round(time.Second)))
+	case k.HolderCount == 0 && len(k.Waiters) > 0 && k.Waiters[0].LeaseEnded:
+		parts = append(parts, "its first waiter is being removed, because its lease has ended")
 	case k.HolderCount == 0 && len(k.Waiters) > 0 && (actor == "" || k.Waiters[0].Actor != actor):
 		parts = append(parts, "reserved for a waiter that also needs other locks")
 	case k.HolderCount == 0:
 		parts = append(parts, "no holder")
 	}
-	if i := slices.IndexFunc(k.Waiters, func(w client.Waiter) bool { return w.Actor == actor }); actor != "" && i >= 0 {
+	if i := slices.IndexFunc(k.Waiters, func(w client.Waiter) bool { return w.Actor == actor && !w.LeaseEnded }); actor != "" && i >= 0 {
 		parts = append(parts, fmt.Sprintf("this session is number %d of %d in the queue", i+1, k.WaiterCount))
 	} else if k.WaiterCount > 0 {
 		parts = append(parts, fmt.Sprintf("%d waiting", k.WaiterCount))
