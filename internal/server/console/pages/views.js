@@ -23,6 +23,9 @@ export const ownerLink = ({ owner, principal }) =>
   owner ? h('a', { href: to.locks({ owner }), title: visible(owner) }, bdi(owner))
     : principal ? h('a', { href: to.locks({ principal }) }, bdi(principal)) : h('span', { class: 'quiet' }, 'no owner');
 
+/** Marks a holder or waiter whose lease has ended. @type {(party: {leaseEnded?: boolean}) => unknown} */
+export const endedLabel = ({ leaseEnded }) => leaseEnded && h('span', { class: 'quiet' }, ' (lease ended)');
+
 /** A label in the color of its status. */
 export const mark = (kind, text = kind) => h('span', { class: `mark ${kind}` }, text);
 

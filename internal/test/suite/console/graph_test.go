@@ -68,6 +68,22 @@ func TestGraph(t *testing.T) {
 	}
 }
 
+// TestEndedLease ends the holder's lease while the lock's page is open, which causes no event.
+func TestEndedLease(t *testing.T) {
+	n := serve(t).ready()
+	lease := n.call("leases/grant", object{"ttl": "1h", "owner": "import"}, "")["leaseId"]
+	n.call("locks/acquire", object{"names": []string{"rates"}, "leaseId": lease}, "")
+	n.enqueue(object{"names": []string{"rates"}, "owner": "report"})
+	p := openPage(t, n, "#/lock/rates")
+	p.waitForAll(".graph button", "Recall…")
+
+	n.call("leases/revoke", object{"leaseId": lease, "postpone": true}, "")
+	p.waitForText("This hold is being freed, because its lease has ended.")
+	p.waitForText("held by import (lease ended)")
+	p.waitForText("The holds and waits of an ended lease are being freed.")
+	p.waitFor("!document.querySelector('.graph button, .cards button')")
+}
+
 // TestRecallAtEndOfChain recalls the holder that blocks the lock's own holder.
 func TestRecallAtEndOfChain(t *testing.T) {
 	n := serve(t).ready()
