@@ -29,7 +29,7 @@ var otherWords = regexp.MustCompile(`^(` + strings.Join([]string{
 
 // fileWords are allowed in one file each.
 var fileWords = map[string]string{
-	"errors.py":   "CANCELLED",                        // gRPC's code stands in for a missing reason
+	"errors.py":   "CANCELLED",                        //nolint:misspell // gRPC's code stands in for a missing reason
 	"original.py": "ABORTED ALREADY_EXISTS NOT_FOUND", // the original API has only codes
 	"scopes.py":   "BEFORE_ASYNC_WITH BEFORE_WITH CACHE CALL EXTENDED_ARG GET_AWAITABLE LOAD_CONST LOAD_SPECIAL SEND SETUP_WITH YIELD_FROM",
 }
