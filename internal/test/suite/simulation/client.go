@@ -359,12 +359,9 @@ func (c *client) die(l *clientLease) {
 	c.who += 100
 }
 
-// useExplicitLease acquires several locks under one lease, one after another.
-func (c *client) useExplicitLease() {
-	ttl := []time.Duration{300 * time.Millisecond, time.Second, maxTTL}[c.rng.IntN(3)]
+func (c *client) grantLease(ttl time.Duration) (lease.ID, error) {
 	c.requests++
 	request := lease.RequestID(c.w.id(c.id, c.requests))
-	sent := c.now()
 	began := c.w.time()
 	v, err := c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
 		id, err := managerAPI{m}.GrantLease(ctx, lease.GrantLeaseRequest{Request: request, TTL: ttl})
@@ -376,9 +373,20 @@ func (c *client) useExplicitLease() {
 		}
 	})
 	if err != nil {
+		return 0, err
+	}
+	return v.(lease.ID), nil
+}
+
+// useExplicitLease acquires several locks under one lease, one after another.
+func (c *client) useExplicitLease() {
+	ttl := []time.Duration{300 * time.Millisecond, time.Second, maxTTL}[c.rng.IntN(3)]
+	sent := c.now()
+	id, err := c.grantLease(ttl)
+	if err != nil {
 		return
 	}
-	l := &clientLease{c: c, lease: v.(lease.ID), ttl: ttl, grantedTTL: ttl, sent: sent}
+	l := &clientLease{c: c, lease: id, ttl: ttl, grantedTTL: ttl, sent: sent}
 	for seq := range 1 + c.rng.IntN(5) {
 		if l.ended || c.now() >= l.deadline() || c.closing() {
 			break
@@ -416,7 +424,6 @@ func (c *client) useExplicitLease() {
 			c.release(l.lease, "", uint64(h.grant.Token))
 		}
 	}
-	id := l.lease
 	c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) {
 		return nil, managerAPI{m}.RevokeLease(ctx, id, "itself")
 	},

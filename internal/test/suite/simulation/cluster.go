@@ -42,6 +42,9 @@ type cluster struct {
 	overlapCounts map[string]int // see countInOverlap
 	halfEnded     int            // leases that were freed in steps
 
+	ending        map[lease.ID]machine.Remains // after the last entry that is in the history
+	freeingCounts map[string]int               // see checkFreeing
+
 	guard     fence.Memory           // protects the resource behind the locks
 	leftovers []invariants.Violation // violations that the history does not show; guarded by w.mu
 }
@@ -84,7 +87,7 @@ const nodeAddress = "10.0.0.%d:50051"
 func (n *node) address() string { return fmt.Sprintf(nodeAddress, n.id) }
 
 func newCluster(w *World) *cluster {
-	return &cluster{w: w, rng: w.rng(2), overlapCounts: map[string]int{}}
+	return &cluster{w: w, rng: w.rng(2), overlapCounts: map[string]int{}, ending: map[lease.ID]machine.Remains{}, freeingCounts: map[string]int{}}
 }
 
 // startNodes starts n nodes and elects the first.
@@ -193,6 +196,7 @@ func (n *node) apply(e *entry, index uint64) machine.Outcome {
 		n.c.seen = index
 		e.outcome = out
 		n.c.publish(out, handoverTargets(batch, out))
+		n.store.Read(func(m *machine.Machine) { n.c.checkFreeing(m, batch, out) })
 	} else if !reflect.DeepEqual(e.outcome, out) {
 		hash.Write([]byte("another outcome"))
 	}
@@ -226,6 +230,9 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 		if !e.Own { // sequence numbers are only unique within a lease
 			x.Request |= uint64(e.Lease) << 40
 		}
+		if e.By == bulkCommand {
+			x.By = e.By
+		}
 		for _, k := range e.Locks {
 			x.Locks = append(x.Locks, k.Name)
 			x.Floors = append(x.Floors, uint64(k.Floor))
@@ -255,7 +262,7 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 			x.Kind = invariants.Queued
 		case machine.EventGranted:
 			c.countInOverlap("grants")
-			x.Kind, x.Handed = invariants.Granted, handed[grantee{e.Lease, e.Request}]
+			x.Kind, x.Waited, x.Handed = invariants.Granted, e.Waited, handed[grantee{e.Lease, e.Request}]
 			x.AtMost, x.Slots = time.Duration(e.Options.HoldLimit()), slotsOf(e.Options, len(e.Locks))
 			if e.Options != nil {
 				x.AtLeast = time.Duration(e.Options.AtLeast)

@@ -24,6 +24,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/drift"
 	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/lease"
 )
 
 // World is one simulated run.
@@ -72,7 +73,7 @@ func Run(seed uint64, size Size) *World {
 		w.history.Lag += 2 * slowDisk
 	}
 	s := randomSetup(r, size)
-	w.history.Rate = s.drift
+	w.history.Rate, w.history.Postponement = s.drift, lease.MaxPostponement
 	w.cluster = newCluster(w)
 	w.cluster.startNodes(s.nodes, s.server)
 	for i := range 3 + r.IntN(4) {
@@ -80,6 +81,9 @@ func Run(seed uint64, size Size) *World {
 		w.clients = append(w.clients, c)
 		go c.run()
 	}
+	operator := newClient(w, 98, 1)
+	w.clients = append(w.clients, operator)
+	go operator.runBulkRevocations()
 	synctest.Wait()
 	if !w.faultFree {
 		w.cluster.scheduleFaults(r)
