@@ -37,9 +37,36 @@ func TestLevelTenMatchesRecording(t *testing.T) {
 	}
 }
 
+// TestLevelFifteenMatchesRecording does the same for testdata/level15.gz, which release 10539826 wrote with a step of
+// two locks. It has ending leases with wanted locks and group memberships, and releases of long names.
+// The newest level must be able to finish the ending leases of each of its snapshots.
+func TestLevelFifteenMatchesRecording(t *testing.T) {
+	setStep(t, 2)
+	halfEnded := 0
+	sequences, steps := replay(t, "testdata/level15.gz", func(old *Machine) {
+		ending := old.ending.Keys()
+		if len(ending) == 0 {
+			return
+		}
+		halfEnded++
+		m := restored(t, snapshotOf(t, old))
+		m.Raise(NewestLevel)
+		m = restored(t, snapshotOf(t, m))
+		for range old.Counts().Holds + old.Counts().Waiters {
+			applyAll(m, &FreeLeases{Leases: ending})
+		}
+		if got, want := m.Counts().Leases, old.Counts().Leases-len(ending); got != want {
+			t.Fatalf("leases after the last step = %d, want %d:\n%s", got, want, show(&m.state))
+		}
+	})
+	if sequences != 30 || steps != 30*60 || halfEnded < 500 {
+		t.Errorf("%d sequences of %d steps, %d with ending leases, want 30, 1800 and at least 500", sequences, steps, halfEnded)
+	}
+}
+
 // replay applies recorded batches and compares the checksum of the snapshot after
 // each. A line without a space resets the machine, to the level on that line if any.
-func replay(t *testing.T, path string) (sequences, steps int) {
+func replay(t *testing.T, path string, afterStep ...func(*Machine)) (sequences, steps int) {
 	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -74,6 +101,9 @@ func replay(t *testing.T, path string) (sequences, steps int) {
 		}
 		if got := fmt.Sprintf("%016x", sum.Sum64()); got != want {
 			t.Fatalf("sequence %d: after %T%+v: %+v: the snapshot differs", sequences, batch.Commands[0], batch.Commands[0], out.Results[0])
+		}
+		for _, check := range afterStep {
+			check(m)
 		}
 		steps++
 	}
