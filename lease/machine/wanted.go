@@ -19,6 +19,9 @@ const (
 	// A step also ends its search after this many.
 	maxSearched = 4096
 
+	// minSearched replaces maxSearched once the requests of a batch have examined that many.
+	minSearched = 128
+
 	// minFreedOnDemand is how many holds and waits an Acquire may free on each lock, even if its batch has used up its budget.
 	minFreedOnDemand = 16
 )
@@ -29,7 +32,8 @@ func (m *Machine) freeOnDemand(names []string) {
 		return
 	}
 	for _, name := range names {
-		left := m.leftoversOn(name)
+		left := m.leftoversOn(name, max(maxSearched-m.searched, minSearched))
+		m.searched += left.examined
 		for i, a := range left.list {
 			if i >= minFreedOnDemand && m.budget <= 0 {
 				break
@@ -53,7 +57,7 @@ func (m *Machine) freeAwaited(n int) (freed int) {
 			m.searchFrom = name
 			return false
 		}
-		left := m.leftoversOn(name)
+		left := m.leftoversOn(name, maxSearched)
 		examined += left.examined
 		if !left.hasOtherWaiter {
 			return true
@@ -77,7 +81,8 @@ type leftovers struct {
 	examined       int // the cost of the search
 }
 
-func (m *state) leftoversOn(name string) (left leftovers) {
+// leftoversOn examines up to n waiters and n holders of a lock.
+func (m *state) leftoversOn(name string, n int) (left leftovers) {
 	k := m.lock(name)
 	if k == nil {
 		return left
@@ -89,12 +94,12 @@ func (m *state) leftoversOn(name string) (left leftovers) {
 			left.list = append(left.list, a)
 		}
 		blocksTheRest := !isLeftover && a.mode == Exclusive
-		if blocksTheRest || left.examined == maxSearched {
+		if blocksTheRest || left.examined == n {
 			break
 		}
 	}
 	left.hasOtherWaiter = int(k.waiters) > len(left.list)
-	limit := left.examined + maxSearched
+	limit := left.examined + n
 	m.eachHolder(name, k, func(a *acquisition) bool {
 		left.examined++
 		if m.isFreeing(a.lease) {
@@ -110,7 +115,7 @@ func (m *state) isOnlyLeftovers(name string, k *lock) bool {
 	if k == nil || k.delays > 0 || k.holders+k.waiters > minFreedOnDemand || !m.level.freesWantedFirst() {
 		return false
 	}
-	left := m.leftoversOn(name)
+	left := m.leftoversOn(name, minSearched)
 	for _, a := range left.list {
 		if a.delay > 0 {
 			return false

@@ -81,6 +81,22 @@ func TestFreeingOnDemandIsBounded(t *testing.T) {
 	}
 }
 
+func TestSearchOnDemandIsBounded(t *testing.T) {
+	m := New(0)
+	for range maxSearched + 1 {
+		request(m, "hot", Acquire{Mode: Shared})
+	}
+	applyAll(m, &RevokeLease{Lease: leaseWithLocks(m, StepLocks+1)})
+	reader := func(req RequestID) Command {
+		return &Acquire{Request: RandomRequest + req, TTL: 9, Names: []string{"hot"}, Mode: Shared}
+	}
+	applyAll(m, reader(1))
+	applyAll(m, reader(2), reader(3))
+	if want := maxSearched + minSearched; m.searched != want {
+		t.Errorf("two readers in a batch examined %d holders, want %d", m.searched, want)
+	}
+}
+
 // TestAwaitedLocksAreFreedFirst puts more unrelated queues in front of the awaited locks than one step searches.
 func TestAwaitedLocksAreFreedFirst(t *testing.T) {
 	m := New(0)
