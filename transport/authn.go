@@ -40,6 +40,7 @@ type gate struct {
 	level      atomic.Uint32 // the feature level that the manager last reported
 
 	certificates auth.Certificates
+	failures     auth.Failures
 }
 
 func newGate(a Access, m Manager) *gate {
@@ -215,7 +216,7 @@ func (s *Server) Admits(r *http.Request, admin bool) error {
 	at, _ := netip.ParseAddrPort(r.RemoteAddr)
 	conn := &conn{remote: net.TCPAddrFromAddrPort(at)}
 	s.gate.identify(conn, r.TLS)
-	c, err := s.gate.authenticate(&call{conn: conn, headers: metadata.MD{"authorization": r.Header.Values("Authorization")}})
+	c, err := s.gate.authenticateNew(&call{conn: conn, headers: metadata.MD{"authorization": r.Header.Values("Authorization")}})
 	if err == nil && admin {
 		err = c.mayAdminister()
 	}

@@ -130,7 +130,7 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 
 // admit authenticates a call, and rejects it if it is addressed to another cluster.
 func (s *Server) admit(c *call) (err error) {
-	if c.caller, err = s.gate.authenticate(c); err != nil {
+	if c.caller, err = s.gate.authenticateNew(c); err != nil {
 		return c.caller.auditDenial(err)
 	}
 	if !c.conn.peer {

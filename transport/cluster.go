@@ -79,6 +79,7 @@ func (s *clusterService) Health(ctx context.Context, r *pb.HealthRequest) (out *
 		out = s.cfg.Health(r.GetDigestIndex())
 		byLock, byPrincipal := s.cfg.Manager.Refusals()
 		out.RefusedLocks, out.RefusedPrincipals = c.visibleRefusals(byLock), c.visibleRefusals(byPrincipal)
+		out.AuthFailures = c.gate.sustainedFailures()
 	})
 	return out, nil
 }

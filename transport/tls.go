@@ -88,6 +88,7 @@ func (s *Server) HandshakeFailed(from net.Addr, err error) {
 		e.Principal, _ = auth.CertificatePrincipal(leaf)
 		s.gate.certificates.Presented(leaf, time.Now())
 	}
+	s.gate.failures.Add(auth.Failure{At: time.Now(), Reason: auth.CertificateRejected, From: e.From})
 	s.gate.Audit.Record(e)
 }
 

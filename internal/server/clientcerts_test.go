@@ -15,6 +15,7 @@ import (
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/internal/tlsfiles"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // issue creates or renews a client certificate that expires after left, which may be negative.
@@ -84,6 +85,22 @@ func TestExpiringClientCertificatesAreNamed(t *testing.T) {
 			if got, want := strings.Contains(string(audit), "cert:"+name), name == "expired"; got != want {
 				t.Errorf("the audit log names %s: %t, want %t", name, got, want)
 			}
+		}
+	})
+}
+
+func TestRejectedCertificatesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		created := time.Now().Add(-200 * 24 * time.Hour)
+		m, retired := makeCertificates(t, created), makeCertificates(t, created)
+		r := rig.Start(t, m.serve, func(c *server.Config) { c.TLSMode = "optional" })
+		pair := retired.issue("billing", time.Hour)
+		for range 20 {
+			m.present(r, pair)
+		}
+		health, err := r.Cluster().Health(t.Context(), &pb.HealthRequest{})
+		if got := health.GetAuthFailures(); len(got) != 1 || got[0].GetReason() != "CERTIFICATE_REJECTED" {
+			t.Errorf("failures = %v (error %v), want the rejected certificates", got, err)
 		}
 	})
 }

@@ -406,6 +406,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 	r.checkReloads(node, h)
 	r.checkTokens(node, h)
 	r.checkClientCertificates(node, h)
+	r.checkAuthFailures(node, h)
 	r.checkRefusals(h)
 }
 

@@ -121,6 +121,9 @@ func TestDiagnose(t *testing.T) {
 			"hint cluster refusals a cap or limit",
 		}},
 		"a cap that has been raised": {func(r *Report) { setRefused(r, "RESOURCE_EXHAUSTED", 2*time.Minute) }, nil},
+		"a token that a follower rejects": {func(r *Report) {
+			r.Servers[2].Health.AuthFailures = []client.AuthFailures{{Reason: "TOKEN_UNKNOWN", Count: 30, LastFrom: "10.0.0.9:4711"}}
+		}, []string{"hint n3 authentication because of an unknown or revoked token"}},
 		"a standby that polls": {func(r *Report) {
 			r.Servers[0].Health.RefusedLocks = []client.Refusals{{Name: "scheduler", LastMinute: 9000, Reason: "LOCK_HELD", Owner: "app1"}}
 		}, nil},

@@ -51,7 +51,6 @@ func (r *Report) checkRefusals(h *client.Health) {
 	for _, c := range h.Caps {
 		r.reportCap(c)
 	}
-	formatTime := func(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
 	for _, p := range h.RefusedPrincipals {
 		isExplained := p.Reason == reason.ResourceExhausted && slices.ContainsFunc(h.Caps, func(c client.CapReached) bool { return c.Principal == p.Principal })
 		limit := recentRefusal
@@ -65,9 +64,11 @@ func (r *Report) checkRefusals(h *client.Health) {
 		if p.Name != "" {
 			what = fmt.Sprintf("lock %q", p.Name)
 		}
-		r.add(Hint, Cluster, "refusals", refusalAdvice(p, h), "requests were %s; the last was for %s", DescribeRefusals(p, formatTime), what)
+		r.add(Hint, Cluster, "refusals", refusalAdvice(p, h), "requests were %s; the last was for %s", DescribeRefusals(p, formatLocalTime), what)
 	}
 }
+
+func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
 
 func refusalAdvice(p client.Refusals, h *client.Health) string {
 	switch p.Reason {

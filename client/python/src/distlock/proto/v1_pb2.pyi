@@ -129,6 +129,20 @@ class Allowed(_message.Message):
     verb: str
     def __init__(self, verb: _Optional[str] = ..., name: _Optional[str] = ..., prefix: bool = ...) -> None: ...
 
+class AuthFailures(_message.Message):
+    __slots__ = ["count", "last_at", "last_from", "reason", "since"]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    LAST_AT_FIELD_NUMBER: _ClassVar[int]
+    LAST_FROM_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    last_at: _timestamp_pb2.Timestamp
+    last_from: str
+    reason: str
+    since: _timestamp_pb2.Timestamp
+    def __init__(self, reason: _Optional[str] = ..., count: _Optional[int] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_from: _Optional[str] = ...) -> None: ...
+
 class BackupRequest(_message.Message):
     __slots__ = []
     def __init__(self) -> None: ...
@@ -425,7 +439,8 @@ class HealthRequest(_message.Message):
     def __init__(self, digest_index: _Optional[int] = ...) -> None: ...
 
 class HealthResponse(_message.Message):
-    __slots__ = ["caps", "certificates", "client_certificates", "consumers", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "failed_reloads", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
+    __slots__ = ["auth_failures", "caps", "certificates", "client_certificates", "consumers", "digest", "digest_begun", "digest_index", "disk", "disk_trouble", "failed_reloads", "issuers", "mistakes", "node_id", "refused_locks", "refused_principals", "time", "tokens", "usage"]
+    AUTH_FAILURES_FIELD_NUMBER: _ClassVar[int]
     CAPS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     CLIENT_CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
@@ -444,6 +459,7 @@ class HealthResponse(_message.Message):
     TIME_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
     USAGE_FIELD_NUMBER: _ClassVar[int]
+    auth_failures: _containers.RepeatedCompositeFieldContainer[AuthFailures]
     caps: _containers.RepeatedCompositeFieldContainer[CapReached]
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
     client_certificates: _containers.RepeatedCompositeFieldContainer[CertificateExpiry]
@@ -462,7 +478,7 @@ class HealthResponse(_message.Message):
     time: _timestamp_pb2.Timestamp
     tokens: _containers.RepeatedCompositeFieldContainer[TokenExpiry]
     usage: _containers.RepeatedCompositeFieldContainer[Usage]
-    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[CertificateExpiry, _Mapping]]] = ..., failed_reloads: _Optional[_Iterable[_Union[FailedReload, _Mapping]]] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., digest: _Optional[str] = ..., digest_index: _Optional[int] = ..., digest_begun: _Optional[int] = ..., usage: _Optional[_Iterable[_Union[Usage, _Mapping]]] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., disk_trouble: _Optional[str] = ..., issuers: _Optional[_Iterable[_Union[Issuer, _Mapping]]] = ..., caps: _Optional[_Iterable[_Union[CapReached, _Mapping]]] = ..., refused_locks: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., refused_principals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., mistakes: _Optional[_Iterable[str]] = ..., tokens: _Optional[_Iterable[_Union[TokenExpiry, _Mapping]]] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., client_certificates: _Optional[_Iterable[_Union[CertificateExpiry, _Mapping]]] = ..., failed_reloads: _Optional[_Iterable[_Union[FailedReload, _Mapping]]] = ..., auth_failures: _Optional[_Iterable[_Union[AuthFailures, _Mapping]]] = ...) -> None: ...
 
 class HeldLock(_message.Message):
     __slots__ = ["floor", "name", "slots"]
