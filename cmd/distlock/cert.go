@@ -203,10 +203,10 @@ old CA are no longer trusted, and its files are renamed and kept.`,
 			switch {
 			case rotate:
 				w, err = pki.Rotate(c.dir, c.Options)
-				next = fmt.Sprintf("copy %s to every host that uses it, then renew each certificate with --renew", w.Cert)
+				next = fmt.Sprintf("copy %s to every host that uses it and reload any proxies, then renew each certificate with --renew", w.Cert)
 			case retire:
 				w, err = pki.Retire(c.dir, c.Options)
-				next = fmt.Sprintf("copy %s to every host that uses it", w.Cert)
+				next = fmt.Sprintf("copy %s to every host that uses it and reload any proxies", w.Cert)
 			default:
 				w, err = pki.Init(c.dir, c.Options)
 			}
