@@ -33,7 +33,7 @@ func buildRival(t *testing.T, commit string) string {
 		cp rival/rival.go "$0/internal/rival"
 		cd "$0"
 		printf 'package main\n\nimport "github.com/distlock/distlock/internal/rival"\n\nfunc main() { rival.Main() }\n' >cmd/rival/main.go
-		CGO_ENABLED=0 go build -o rival ./cmd/rival`, tree)
+		go build -o rival ./cmd/rival`, tree)
 	if out, err := script.CombinedOutput(); err != nil {
 		t.Fatalf("building the rival of %s: %v\n%s", commit, err, out)
 	}
