@@ -8,6 +8,7 @@ import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -35,9 +36,11 @@ class EnvironmentTest {
 
     @Test
     void timeoutIsADurationOrSeconds() {
-        for (String timeout : List.of("", "10", ".5", "1m30.5s", "250ms")) {
-            Distlock.builder(new Environment(Map.of("DISTLOCK_TIMEOUT", timeout))).build().close();
-        }
+        Map.of("", 10_000, "7", 7_000, ".5", 500, "1m30.5s", 90_500, "250ms", 250).forEach((text, millis) -> {
+            try (var client = Distlock.builder(new Environment(Map.of("DISTLOCK_TIMEOUT", text))).build()) {
+                assertEquals(Duration.ofMillis(millis), Duration.ofNanos(client.session.timeout), "DISTLOCK_TIMEOUT=" + text);
+            }
+        });
     }
 
     @Test
