@@ -4,14 +4,11 @@ package server_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -25,6 +22,7 @@ import (
 
 	"github.com/jonboulle/clockwork"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/distlock/distlock/internal/server"
 	"github.com/distlock/distlock/internal/server/auth"
@@ -51,7 +49,7 @@ func scrapeNow(r *rig.Server) scrape {
 // scrapeUntil scrapes until a line matches the given regular expression.
 func scrapeUntil(r *rig.Server, line string) scrape {
 	r.T.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(500 * time.Millisecond) {
 		s := scrapeNow(r)
 		if regexp.MustCompile("(?m)^" + line + "$").MatchString(s.text) {
 			return s
@@ -66,58 +64,79 @@ func scrapeUntil(r *rig.Server, line string) scrape {
 type fault struct {
 	alerts        []string // exactly these must fire
 	before, after scrape
+	leader        scrape        // only if those are a follower's
 	repeats       bool          // the change between the scrapes repeats every minute
 	later         time.Duration // idle time after the fault
 }
 
-// minutes is how long each fault lasts.
-const minutes = 60
+// The phases of a fault's replay end at these minutes. After the fault come a failover, the death of all servers, and a healthy server.
+const faultEnds, failoverEnds, outageEnds, replayEnds = 28, 44, 64, 68
 
-// group converts a fault to a promtool test group.
-func (f fault) group(name string, used *regexp.Regexp) map[string]any {
-	var input []map[string]string
-	before := parseValues(f.before.text)
-	for series, value := range parseValues(f.after.text) {
-		metric, _, _ := strings.Cut(series, "{")
-		if !used.MatchString(metric) {
-			continue
-		}
-		first, step := value, 0.0
+// valuesAt returns the scrape in a minute of the fault.
+func (f fault) valuesAt(minute int) map[string]float64 {
+	before, values := parseValues(f.before.text), parseValues(f.after.text)
+	for series, value := range values {
 		if f.repeats {
-			first, step = before[series], value-before[series]
+			values[series] = before[series] + float64(minute)*(value-before[series])
 		}
-		if strings.HasSuffix(metric, "_timestamp_seconds") && value != 0 { // promtool's time begins at 0, but a value of 0 means unknown
-			first += float64(minutes*60) - float64(f.after.at.Unix()) - f.later.Seconds()
+		if strings.Contains(series, "_timestamp_seconds") && value != 0 { // promtool's time begins at 0, but a value of 0 means unknown
+			values[series] += faultEnds*60 - float64(f.after.at.Unix()) - f.later.Seconds()
 		}
-		labels := strings.TrimSuffix(strings.TrimPrefix(series[len(metric):], "{"), "}")
-		if labels != "" {
-			labels += ","
-		}
-		sign := "+"
-		if step < 0 {
-			sign = "-"
-		}
-		input = append(input, map[string]string{
-			"series": metric + "{" + labels + `job="distlock",instance="n1:50052"}`,
-			"values": number(first) + sign + number(math.Abs(step)) + "x" + strconv.Itoa(minutes),
-		})
 	}
-	fire := []map[string]any{}
-	for _, alert := range f.alerts {
-		fire = append(fire, map[string]any{"labels": fmt.Sprintf("{alertname=%q}", alert), "value": 1})
-	}
-	return map[string]any{"name": name, "interval": "1m", "input_series": input, "promql_expr_test": []any{map[string]any{
-		"expr": `group by (alertname) (ALERTS{alertstate="firing"})`, "eval_time": strconv.Itoa(minutes) + "m", "exp_samples": fire,
-	}}}
+	return values
 }
 
-func number(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) }
+// replayFaults gives each fault a namespace in one Prometheus. Its alerts must fire, outlast the failover and the outage, and then resolve.
+func replayFaults(t *testing.T, faults map[string]fault) {
+	const minutesPerStep = 4 // the rules see their own state for less than five minutes
+	staysOnMember := regexp.MustCompile(`Disk|Snapshots|Fsync|LimitNear|ClientsCut|CertificateEnds|Reload|Audit|Unreachable|History`)
+	looksBackForHours := regexp.MustCompile(`JobNotRun|JobFails|GroupLosesLocks`)
+	r, healthy := newReplay(t, minutesPerStep), faults["none"].valuesAt(0)
+	firing, remaining := make(map[string]int), make(map[string]int)
+	for name, f := range faults {
+		target := func(instance string) string {
+			return fmt.Sprintf(`job="distlock",namespace=%q,instance=%q`, name, instance)
+		}
+		for minute := 0; minute <= replayEnds; minute += minutesPerStep {
+			var first, second map[string]float64
+			switch {
+			case minute > outageEnds:
+				first = healthy
+			case minute > failoverEnds:
+			case minute > faultEnds && !staysOnMember.MatchString(name):
+				second = f.valuesAt(minute)
+			default:
+				first, second = f.valuesAt(minute), parseValues(f.leader.text)
+			}
+			r.add(minute/minutesPerStep, target("first"), first)
+			if minute <= outageEnds {
+				r.add(minute/minutesPerStep, target("second"), second)
+			}
+		}
+		for _, alert := range f.alerts {
+			labels := fmt.Sprintf("namespace=%q,alertname=%q", name, alert)
+			firing[labels] = 1
+			if looksBackForHours.MatchString(alert) {
+				remaining[labels] = 1
+			}
+		}
+	}
+	const query = `group by (namespace, alertname) (ALERTS{alertstate="firing"})`
+	r.expect(faultEnds/minutesPerStep, query, firing)
+	for step := 1; step <= outageEnds/minutesPerStep; step++ {
+		r.expectNoneResolved(step)
+	}
+	r.expect(replayEnds/minutesPerStep, query, remaining)
+	r.run(t)
+}
 
 // parseValues returns the value of each series in a scrape.
 func parseValues(text string) map[string]float64 {
 	all := make(map[string]float64)
-	for _, line := range regexp.MustCompile(`(?m)^(\w+(?:\{.*\})?) (\S+)$`).FindAllStringSubmatch(text, -1) {
-		all[line[1]], _ = strconv.ParseFloat(line[2], 64)
+	for line := range strings.SplitSeq(text, "\n") {
+		if i := strings.LastIndexByte(line, ' '); i > 0 && line[0] != '#' {
+			all[line[:i]], _ = strconv.ParseFloat(line[i+1:], 64)
+		}
 	}
 	return all
 }
@@ -348,6 +367,14 @@ bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
 			time.Sleep(time.Second)
 			f.after = scrape{g.DoHTTPAs(g.As(t, "token:ann"), "/metrics", "").Body, g.Clock.Now()}
 		})
+		inject("AuthenticationFails", func(t *testing.T, f *fault) {
+			g := rig.StartWithPolicy(t, `bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
+			scrapeAsAnn := func() scrape { return scrape{g.DoHTTPAs(g.As(t, "token:ann"), "/metrics", "").Body, g.Clock.Now()} }
+			time.Sleep(time.Second)
+			f.before, f.repeats = scrapeAsAnn(), true
+			g.Leases().Grant(metadata.AppendToOutgoingContext(rig.Soon(t), "authorization", "Bearer revoked"), &pb.GrantRequest{Ttl: rig.Span(time.Hour)})
+			f.after = scrapeAsAnn()
+		})
 		inject("TokenExpires", func(t *testing.T, f *fault) {
 			r := startLeader(t, func(c *server.Config) {
 				_, entry := auth.NewToken("job", c.Clock.Now().Add(24*time.Hour))
@@ -388,7 +415,7 @@ bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
 			leader := all.Leader()
 			blocked.Store(leader.Config.PeerAddress)
 			f.after = scrapeUntil(all[1], `distlock_peer_reachable\{.*\} 0`)
-			f.after.text += "distlock_leader{of=\"the other member\"} 1\n"
+			f.leader = scrapeNow(leader)
 		})
 		inject("JobRunsLong", func(t *testing.T, f *fault) {
 			r := startLeader(t, withGroups("nightly"))
@@ -460,38 +487,16 @@ bindings: [{role: operator, principals: ["token:ann"]}]`, "ann")
 		return
 	}
 	var names []string
-	uses := "process_(open|max)_fds"
 	for _, r := range rules(t) {
 		names = append(names, r.Alert)
-		for _, m := range regexp.MustCompile(`distlock_\w+`).FindAllString(r.Expr, -1) {
-			uses += "|" + m
-		}
 	}
-	used := regexp.MustCompile("^(" + uses + ")$")
-	var groups []any
-	for name, f := range faults {
-		groups = append(groups, f.group(name, used))
+	for _, f := range faults {
 		names = slices.DeleteFunc(names, func(alert string) bool { return slices.Contains(f.alerts, alert) })
 	}
 	if len(names) > 0 {
 		t.Errorf("no fault triggers %v", names)
 	}
-	alerts, err := filepath.Abs("../../docs/deploy/prometheus/alerts.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	// JSON is YAML.
-	text, err := json.MarshalIndent(map[string]any{"rule_files": []string{alerts}, "evaluation_interval": "5m", "tests": groups}, "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
-	tests := filepath.Join(t.TempDir(), "tests.yml")
-	if err := os.WriteFile(tests, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command("promtool", "test", "rules", tests).CombinedOutput(); err != nil {
-		t.Errorf("promtool: %v\n%s", err, out)
-	}
+	replayFaults(t, faults)
 }
 
 var down = regexp.MustCompile(`(?m)^distlock_member_up\{.*\} 0$`)
@@ -539,6 +544,7 @@ func clusterFaults(t *testing.T) map[string]fault {
 	if err := rigs[gone].Stop(); err != nil {
 		t.Fatal(err)
 	}
-	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader"}, after: scrapeUntil(l, "distlock_leader 0")}
+	time.Sleep(20 * time.Second) // for the members' connection tests
+	faults["most members are lost"] = fault{alerts: []string{"DistlockNoLeader", "DistlockMemberDown"}, after: scrapeUntil(l, "distlock_leader 0")}
 	return faults
 }

@@ -57,7 +57,7 @@ func (s *Server) listenHTTP() (err error) {
 	}
 	if s.http.Listener != nil || s.metricsPort.Listener != nil {
 		s.metrics = metrics.New(metrics.Config{
-			Version: s.cfg.Version, Status: s.status, Causes: lossCauses(), Reasons: []string{transport.ReasonSlowReader, transport.ReasonSilentCalls},
+			Version: s.cfg.Version, Status: s.status, Causes: lossCauses(), Reasons: alertedReasons(),
 			Groups: s.groups.Prefixes(), GroupStatus: s.groupStatus, GroupReasons: transport.RefusalReasons(),
 		})
 	}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/distlock/distlock/internal/server/metrics"
 	"github.com/distlock/distlock/lease/machine"
+	"github.com/distlock/distlock/proto/reason"
+	"github.com/distlock/distlock/transport"
 )
 
 // lossCauses returns the names of the causes for which a lease or hold can be lost.
@@ -14,6 +16,14 @@ func lossCauses() (list []string) {
 		list = append(list, c.String())
 	}
 	return list
+}
+
+// alertedReasons returns the rejection reasons that the alerting rules count.
+func alertedReasons() []string {
+	return []string{
+		transport.ReasonSlowReader, transport.ReasonSilentCalls,
+		reason.TokenUnknown, reason.TokenExpired, reason.TokenInvalid, reason.CertificateExpired, reason.CertificateUnnamed,
+	}
 }
 
 // status returns the state that the metrics export. It takes only briefly held mutexes, and its

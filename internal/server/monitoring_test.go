@@ -85,7 +85,7 @@ func parseSeries(t *testing.T, text string) map[string]map[string][]string {
 	for _, line := range regexp.MustCompile(`(?m)^(\w+)(?:\{(.*)\})? \S+$`).FindAllStringSubmatch(text, -1) {
 		labels := all[line[1]]
 		if labels == nil {
-			labels = map[string][]string{"job": nil, "instance": nil} // Prometheus adds them
+			labels = map[string][]string{"job": nil, "namespace": nil, "instance": nil} // Prometheus adds them
 			all[line[1]] = labels
 		}
 		for _, l := range regexp.MustCompile(`(\w+)="([^"]*)"`).FindAllStringSubmatch(line[2], -1) {
@@ -168,6 +168,65 @@ func rules(t *testing.T) (list []rule) {
 	return list
 }
 
+// panel is a panel or a row in docs/deploy/prometheus/dashboard.json.
+type panel struct {
+	Title, Type string
+	Panels      []panel // those of a collapsed row
+	Targets     []struct {
+		Expr    string
+		Instant bool
+	}
+	FieldConfig struct {
+		Defaults struct {
+			Color      struct{ Mode string }
+			Thresholds struct{ Steps []any }
+		}
+	}
+}
+
+func panels(t *testing.T) (list []panel) {
+	t.Helper()
+	var dashboard struct{ Panels []panel }
+	if err := json.Unmarshal([]byte(readDoc(t, "deploy", "prometheus", "dashboard.json")), &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range dashboard.Panels {
+		if p.Type != "row" {
+			list = append(list, p)
+		}
+		list = append(list, p.Panels...)
+	}
+	if len(list) < 15 {
+		t.Fatalf("only %d panels were found", len(list))
+	}
+	return list
+}
+
+func TestQueriesKeepClustersApart(t *testing.T) {
+	for _, file := range []string{"alerts.yml", "dashboard.json"} {
+		for _, clause := range regexp.MustCompile(`\b(by|on) \([^)]*\)|\{job=[^}]*\}`).FindAllString(readDoc(t, "deploy", "prometheus", file), -1) {
+			if !strings.Contains(clause, "job") || !strings.Contains(clause, "namespace") {
+				t.Errorf("%s has %s, want both job and namespace", file, clause)
+			}
+		}
+	}
+}
+
+// TestDashboardShowsCurrentState rejects the state of a member that may be cut off, and tiles that keep showing a value that has ended.
+func TestDashboardShowsCurrentState(t *testing.T) {
+	replicated := regexp.MustCompile(`distlock_(group_)?(holds|leases|locks|waiters|workers|oldest_\w+|\w+_items)\b`)
+	for _, p := range panels(t) {
+		for _, target := range p.Targets {
+			if replicated.MatchString(target.Expr) && !strings.Contains(target.Expr, "distlock_leader == 1") {
+				t.Errorf("the panel %s reads every member, want only the leader", p.Title)
+			}
+			if p.Type == "stat" && !target.Instant {
+				t.Errorf("the panel %s has a range query, want an instant query", p.Title)
+			}
+		}
+	}
+}
+
 // TestAlertsAndDashboardUseExportedMetrics checks every metric and label in their queries. An alert
 // on a metric that does not exist would never fire.
 func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
@@ -181,21 +240,8 @@ func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 				t.Errorf("%s uses %s, which is not exported", r.Alert, what)
 			}
 		}
-		var dashboard struct {
-			Panels []struct {
-				Title, Type string
-				Targets     []struct{ Expr string }
-			}
-		}
-		if err := json.Unmarshal([]byte(readDoc(t, "deploy", "prometheus", "dashboard.json")), &dashboard); err != nil {
-			t.Fatal(err)
-		}
-		panels, shown := 0, ""
-		for _, p := range dashboard.Panels {
-			if p.Type == "row" {
-				continue
-			}
-			panels++
+		shown := ""
+		for _, p := range panels(t) {
 			if len(p.Targets) == 0 {
 				t.Errorf("the panel %s shows nothing", p.Title)
 			}
@@ -205,9 +251,6 @@ func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 					t.Errorf("the panel %s uses %s, which is not exported", p.Title, what)
 				}
 			}
-		}
-		if panels < 15 {
-			t.Errorf("only %d panels were found", panels)
 		}
 		for _, r := range rules(t) {
 			for _, name := range regexp.MustCompile(`distlock_\w+`).FindAllString(r.Expr, -1) {
@@ -226,23 +269,9 @@ func TestAlertsAndDashboardUseExportedMetrics(t *testing.T) {
 
 // TestDashboardChoosesItsColors checks the panels that Grafana would otherwise color red from a value of 80.
 func TestDashboardChoosesItsColors(t *testing.T) {
-	var dashboard struct {
-		Panels []struct {
-			Title, Type string
-			FieldConfig struct {
-				Defaults struct {
-					Color      struct{ Mode string }
-					Thresholds struct{ Steps []any }
-				}
-			}
-		}
-	}
-	if err := json.Unmarshal([]byte(readDoc(t, "deploy", "prometheus", "dashboard.json")), &dashboard); err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range dashboard.Panels {
+	for _, p := range panels(t) {
 		field := p.FieldConfig.Defaults
-		colorsByValue := p.Type != "row" && p.Type != "timeseries" && field.Color.Mode != "fixed"
+		colorsByValue := p.Type != "timeseries" && field.Color.Mode != "fixed"
 		if colorsByValue && len(field.Thresholds.Steps) == 0 {
 			t.Errorf("the panel %s has neither a fixed color nor thresholds", p.Title)
 		}

@@ -44,6 +44,9 @@ tests:
       - {series: 'distlock_expectation_unmet{job="locks",instance="c",kind="lock",name="report",cause="failed"}', values: '_x11 1x5 stale'}
       - {series: 'distlock_expectation_unmet{job="locks",instance="a",kind="lock",name="scheduler",cause="vacant"}', values: '1x2 stale'}
       - {series: 'distlock_expectation_unmet{job="locks",instance="a",kind="lock",name="scheduler"}', values: '_x3 0 stale'}
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x3 0x26'}
+      - {series: 'distlock_leader{job="locks",instance="b"}', values: '0x7 1x3 0x18'}
+      - {series: 'distlock_leader{job="locks",instance="c"}', values: '0x10 1x5 0x13'}
       - {series: 'distlock_expectation_unmet{job="another cluster",instance="a",kind="lock"}', values: '0x30'}
     promql_expr_test:
       - expr: 'count_over_time(ALERTS{alertname="DistlockExpectationUnmet"}[10m])' # evaluations in which it fired
@@ -52,7 +55,7 @@ tests:
           - {labels: '{alertname="DistlockExpectationUnmet",alertstate="firing",severity="ticket",job="locks",kind="lock",name="report",cause="failed"}', value: 17}
           - {labels: '{alertname="DistlockExpectationUnmet",alertstate="firing",severity="ticket",job="locks",kind="lock",name="scheduler",cause="vacant"}', value: 3}
       - {expr: *firing, eval_time: 5m45s, exp_samples: [{labels: '{cause="failed"}', value: 1}]}
-      - {expr: *firing, eval_time: 6m15s, exp_samples: []} # DistlockNoLeader has taken over
+      - {expr: *firing, eval_time: 6m15s, exp_samples: [{labels: '{cause="failed"}', value: 1}]} # there is still no leader
 
   - name: a row that was met in between has a new cause, and rows without an entry have no name
     interval: 15s

@@ -1,54 +1,7 @@
-# The tests of the alerts on groups of locks. In promtool, time starts at 0, so 3600 is a release in the first hour.
+# The tests of the alerts on groups of locks. Those that span days are in alerts_days_test.yml.
 rule_files: [alerts.yml]
 evaluation_interval: 10m
 tests:
-  - name: a job has not run
-    interval: 10m
-    input_series:
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="stopped"}', values: '0x5 3600x500'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="never"}', values: '0x500'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="other"}', values: '0x500'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="added"}', values: '_x144 0x356'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="removed"}', values: '0x5 3600x20 stale'}
-      # Member a is stuck with an old state, and b is a new member.
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="daily"}', values: '0x5 3600x500'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="b",group="daily"}', values: '_x140 0 3600x8 90000x143 176400x143 262800x70'}
-      # An in-memory server forgets the release when it restarts, and comes back under another name.
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="memory",instance="a",group="forgotten"}', values: '0x5 3600x100 stale'}
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="memory",instance="b",group="forgotten"}', values: '_x110 0x390'}
-    promql_expr_test:
-      - expr: &firing 'group by (group) (ALERTS{alertname="DistlockJobNotRun",alertstate="firing"})'
-        eval_time: 26h
-        exp_samples: []
-      - {expr: *firing, eval_time: 27h, exp_samples: [{labels: '{group="never"}', value: 1}]}
-      - expr: *firing
-        eval_time: 49h
-        exp_samples: [{labels: '{group="never"}', value: 1}, {labels: '{group="stopped"}', value: 1}, {labels: '{group="forgotten"}', value: 1}]
-      - expr: *firing
-        eval_time: 80h
-        exp_samples:
-          - {labels: '{group="never"}', value: 1}
-          - {labels: '{group="stopped"}', value: 1}
-          - {labels: '{group="forgotten"}', value: 1}
-          - {labels: '{group="added"}', value: 1}
-
-  - name: the alert keeps firing while all members restart, and ends with the next release
-    interval: 10m
-    input_series:
-      - {series: 'distlock_group_last_release_timestamp_seconds{job="locks",instance="a",group="nightly"}', values: '0x5 3600x173 stale _ 0 3600x2 111600x5'}
-    alert_rule_test:
-      - eval_time: 30h
-        alertname: DistlockJobNotRun
-        exp_alerts:
-          - exp_labels: {severity: ticket, job: locks, group: nightly}
-            exp_annotations:
-              summary: nightly in locks has not run for at least 1d 5h 0m 0s
-              description: No lock of this group has been released cleanly in that time. The job has not started, is still running, or lost its lock.
-              runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockjobnotrun
-    promql_expr_test:
-      - {expr: *firing, eval_time: 30h20m, exp_samples: [{labels: '{group="nightly"}', value: 1}]}
-      - {expr: *firing, eval_time: 31h, exp_samples: []}
-
   - name: a job runs too long, even during an election, but not by the state of a disconnected member
     interval: 1m
     input_series:
@@ -62,43 +15,6 @@ tests:
       - {expr: *long, eval_time: 130m, exp_samples: [{labels: '{group="nightly"}', value: 1}]}
       - {expr: *long, eval_time: 140m, exp_samples: [{labels: '{group="nightly"}', value: 1}]}
       - {expr: *long, eval_time: 150m, exp_samples: []}
-
-  - name: losses add up across leaders, restarts and causes, but two losses or a small share trigger no alert
-    interval: 10m
-    input_series:
-      - {series: 'distlock_group_lost_total{job="locks",instance="a",group="flaky",cause="expired"}', values: '0x40 1x5 0x5 1x10'}
-      - {series: 'distlock_group_lost_total{job="locks",instance="b",group="flaky",cause="overdue"}', values: '0x55 1x10'}
-      - {series: 'distlock_group_hold_seconds_count{job="locks",instance="a",group="flaky"}', values: '0+1x65'}
-      - {series: 'distlock_group_lost_total{job="locks",instance="a",group="twice",cause="expired"}', values: '0x40 2x25'}
-      - {series: 'distlock_group_hold_seconds_count{job="locks",instance="a",group="twice"}', values: '0x40 2x25'}
-      - {series: 'distlock_group_lost_total{job="locks",instance="a",group="busy",cause="expired"}', values: '0+1x65'}
-      - {series: 'distlock_group_hold_seconds_count{job="locks",instance="a",group="busy"}', values: '0+1000x65'}
-    alert_rule_test:
-      - {eval_time: 9h, alertname: DistlockGroupLosesLocks, exp_alerts: []}
-      - eval_time: 10h
-        alertname: DistlockGroupLosesLocks
-        exp_alerts:
-          - exp_labels: {severity: ticket, job: locks, group: flaky}
-            exp_annotations:
-              summary: flaky in locks keeps losing its locks
-              description: 3 holds ended without a release in six hours, which is more than 5% of the holds that ended.
-              runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockgrouploseslocks
-
-  - name: a job runs but has stopped succeeding
-    interval: 10m
-    input_series:
-      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="failing"}', values: '0x5 3600x300'}
-      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="failing",outcome="failed"}', values: '0x150 1x155'}
-      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="retried"}', values: '0x5 3600x145 93600x150'}
-      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="retried",outcome="failed"}', values: '0x150 1x155'}
-      # Its clients report no outcomes.
-      - {series: 'distlock_group_last_success_timestamp_seconds{job="locks",instance="a",group="silent"}', values: '0x305'}
-      - {series: 'distlock_group_outcomes_total{job="locks",instance="a",group="silent",outcome="failed"}', values: '0x305'}
-    promql_expr_test:
-      - expr: &failing 'group by (group) (ALERTS{alertname="DistlockJobFails",alertstate="firing"})'
-        eval_time: 26h30m
-        exp_samples: []
-      - {expr: *failing, eval_time: 28h, exp_samples: [{labels: '{group="failing"}', value: 1}]}
 
   - name: workers leave items without an owner, and hold the others for a long time
     interval: 5m

@@ -69,27 +69,60 @@ tests:
   - name: the initial writes of a new server do not predict a full disk
     interval: 1m
     input_series:
-      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x1000'}
-      - {series: 'distlock_disk_free_bytes{job="locks",instance="a"}', values: '14e9-10e6x10 13.9e9x1000'}
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
+      - {series: 'distlock_disk_free_bytes{job="locks",instance="a"}', values: '14e9-10e6x10 13.9e9x10'}
     promql_expr_test:
       - {expr: *firing, eval_time: 9m, exp_samples: []}
-      - {expr: *firing, eval_time: 20m, exp_samples: []}
-      - {expr: *firing, eval_time: 5h30m, exp_samples: []}
-      - {expr: *firing, eval_time: 8h, exp_samples: []}
 
-  - name: a disk that will be full within a day
+  - name: typos trigger no alert, but a job that is rejected every five minutes does until it is repaired
+    interval: 15s
+    input_series:
+      - {series: 'distlock_refused_total{job="typos",instance="a",reason="TOKEN_UNKNOWN"}', values: '0 30x35 60x120'}
+      - {series: 'distlock_refused_total{job="contention",instance="a",reason="LOCK_HELD"}', values: '1+1x150'}
+      - {series: 'distlock_refused_total{job="cron",instance="a",reason="TOKEN_UNKNOWN"}', values: '0 1x19 2x130'}
+      - {series: 'distlock_refused_total{job="cron",instance="b",reason="TOKEN_UNKNOWN"}', values: '0x40 1x19 2x90'}
+    promql_expr_test:
+      - expr: 'group by (job) (present_over_time(ALERTS{alertname="DistlockAuthenticationFails",alertstate="firing"}[1h]))'
+        eval_time: 26m
+        exp_samples: [{labels: '{job="cron"}', value: 1}]
+      - {expr: 'ALERTS{alertname="DistlockAuthenticationFails"}', eval_time: 26m, exp_samples: []}
+
+  # The new leader measures the wait from 0, and takes a while to report the cap. After eight minutes, only a younger waiter remains.
+  - name: a long wait and a cap outlast a failover, and then end
+    interval: 30s
+    input_series:
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x5 0x20'}
+      - {series: 'distlock_leader{job="locks",instance="b"}', values: '0x5 1x20'}
+      - {series: 'distlock_term{job="locks",instance="b"}', values: '2x5 3x20'}
+      - {series: 'distlock_oldest_waiter_seconds{job="locks",instance="a"}', values: '3570+30x5 0x20'}
+      - {series: 'distlock_oldest_waiter_seconds{job="locks",instance="b"}', values: '0x6 20+30x9 5+30x9'}
+      - {series: 'distlock_cap_reached{job="locks",instance="a",principal="token:batch",cap="max-leases",owners="x has 5"}', values: '5x5 stale'}
+      - {series: 'distlock_cap_reached{job="locks",instance="b",principal="token:batch",cap="max-leases",owners="y has 5"}', values: '_x7 5x9 stale'}
+    promql_expr_test:
+      - expr: 'sum by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[1h]))' # evaluations in which it fired
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="DistlockOldestWaiter",instance="a"}', value: 8}
+          - {labels: '{alertname="DistlockCapReached",instance="a"}', value: 8}
+
+  - name: an alert outlasts the death of the member or worker that it is about
     interval: 1m
     input_series:
-      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x1000'}
-      - {series: 'distlock_disk_free_bytes{job="locks",instance="a"}', values: '30e9-20e6x1000'}
+      - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
+      - {series: 'distlock_member_up{job="locks",instance="a",member="n2"}', values: '1x15 0x3 1'}
+      - {series: 'distlock_differing_settings{job="locks",instance="a"}', values: '1x15 0x4'}
+      - {series: 'distlock_group_workers{job="locks",instance="a",group="g"}', values: '1x15 0x3 1'}
+      - {series: 'distlock_group_failing_items{job="locks",instance="a",group="g",worker="w",error="OSError"}', values: '2x15 stale'}
     promql_expr_test:
-      - {expr: *firing, eval_time: 7h, exp_samples: [{labels: '{alertname="DistlockDiskFull",job="locks"}', value: 1}]}
+      - {expr: 'count(ALERTS{alertname=~"DistlockSettingsDiffer|DistlockItemsFailing"})', eval_time: 19m, exp_samples: [{labels: '{}', value: 2}]}
+      - {expr: ALERTS, eval_time: 20m, exp_samples: []}
 
   - name: a follower cannot reach the leader, and another member is down
     interval: 15s
     input_series:
       - {series: 'distlock_leader{job="locks",instance="a"}', values: '1x20'}
       - {series: 'distlock_member_up{job="locks",instance="a",member="n1"}', values: '1x20'}
+      - {series: 'distlock_member_up{job="locks",instance="a",member="n2"}', values: '1x20'}
       - {series: 'distlock_member_up{job="locks",instance="a",member="n3"}', values: '0x20'}
       - {series: 'distlock_peer_reachable{job="locks",instance="b",member="n1"}', values: '0x20'}
       - {series: 'distlock_peer_reachable{job="locks",instance="b",member="n3"}', values: '0x20'}
