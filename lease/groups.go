@@ -199,7 +199,7 @@ func (l *loop) observeGroups(e *Event) {
 		if e.Cause != machine.EndReleased {
 			l.m.observer.GroupLost(group, e.Cause.String())
 		}
-		if e.Outcome != nil {
+		if e.Outcome != nil && !isMembership(e) { // a worker never reports success, so it would look like a job that keeps failing
 			l.m.observer.GroupReported(group, e.Outcome.Succeeded)
 		}
 	})

@@ -27,6 +27,7 @@ type Latest [3]int64
 func (l Latest) with(stamp int64) Latest { return Latest{stamp, l[0], l[1]} }
 
 // Record describes a subject since it was first expected. A prefix has only Since, Minutes and Last.Ended, which any hold sets.
+// The prefix of a group's membership locks also has Crashes.
 type Record struct {
 	Subject
 	Since       int64   `json:"since"`
@@ -159,7 +160,7 @@ func (g *ledger) apply(m *machine.Machine, b *machine.Batch, events []Event) {
 			g.countExpiries(e)
 		}
 		if len(g.records) > 0 {
-			g.record(e)
+			g.record(m, e)
 		}
 	}
 }
@@ -215,7 +216,7 @@ func newRecord(m *machine.Machine, subject Subject, stamp int64) *Record {
 }
 
 // record adds an event to the records of its locks.
-func (g *ledger) record(e *Event) {
+func (g *ledger) record(m *machine.Machine, e *Event) {
 	if e.Kind != machine.EventGranted && e.Kind != machine.EventAbandoned && e.Kind != machine.EventHoldEnded {
 		return
 	}
@@ -235,6 +236,7 @@ func (g *ledger) record(e *Event) {
 			}
 		case subject.IsPrefix:
 			r.Last.Ended = e.Stamp
+			r.countWorkerCrash(m, e)
 		case isRun:
 			r.endRun(e)
 		}

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"go.uber.org/zap"
+
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/metrics"
@@ -19,10 +21,18 @@ func (s *Server) newExpectationsFile() *reloadable {
 		}
 		s.expectations.Store(&list)
 		if s.store != nil { // otherwise open passes them on
-			expect.Install(list, s.store)
+			s.installExpectations(list)
 		}
 		return nil
 	}}
+}
+
+// installExpectations passes the entries to the store, and logs their probable mistakes.
+func (s *Server) installExpectations(list []expect.Expectation) {
+	expect.Install(list, s.store)
+	for _, warning := range expect.Warnings(s.cfg.Expectations, list) {
+		s.cfg.Logger.Warn("an expectation probably has a mistake", zap.Error(warning))
+	}
 }
 
 // expected returns the expectations in force.

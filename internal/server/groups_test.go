@@ -230,6 +230,10 @@ func TestGroupOutcomesAndRefusals(t *testing.T) {
 			}
 			return float64(r.Clock.Now().Unix())
 		}
+		worker := r.Acquire("nightly/workers/1/0-00000000", time.Hour) // its failure is not a job's
+		if _, err := r.Locks().Release(t.Context(), &pb.ReleaseRequest{LeaseId: worker.GetLeaseId(), Token: worker.GetToken(), Outcome: &pb.Outcome{}}); err != nil {
+			t.Fatal(err)
+		}
 		succeededAt := finish(&pb.Outcome{Succeeded: true})
 		finish(nil)
 		failedAt := finish(&pb.Outcome{})

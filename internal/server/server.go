@@ -214,7 +214,7 @@ func (s *Server) open() (err error) {
 		return err
 	}
 	if list := s.expectations.Load(); list != nil { // after a bad file, the log keeps the previous subjects and their facts
-		expect.Install(*list, s.store)
+		s.installExpectations(*list)
 	}
 	leases := lease.Config{Clock: s.cfg.Clock, Log: s.log, Store: s.store, Bounds: s.cfg.Bounds, Logger: s.cfg.Logger, SkipFreezes: s.isMember()}
 	config := transport.Config{

@@ -34,6 +34,8 @@ type Expectation struct {
 	During                                               *Window // only this time counts toward SucceedsEvery and VacantAtMost
 	NeverFails                                           bool
 	RefusedAtMost                                        *float64 // in percent
+
+	line int // in the file
 }
 
 // The keys of an entry's rules. The key of its name is its kind.
@@ -115,6 +117,18 @@ func Load(path string) ([]Expectation, error) {
 	return list, err
 }
 
+// Warnings returns the probable mistakes in the entries that Load has read from a file. It reports each only for its first entry.
+func Warnings(path string, list []Expectation) (warnings []error) {
+	seen := make(map[string]bool)
+	for _, e := range list {
+		if text := e.During.zoneWarning(); text != "" && !seen[text] {
+			seen[text] = true
+			warnings = append(warnings, &userfile.FileError{File: path, Line: e.line, Message: text})
+		}
+	}
+	return warnings
+}
+
 func parse(text []byte) (list []Expectation, err error) {
 	content, err := yamlfile.Parse(text, "a file of expectations")
 	if err != nil {
@@ -138,6 +152,7 @@ func parse(text []byte) (list []Expectation, err error) {
 		case len(list) == lease.MaxSubjects:
 			return yamlfile.Wrong(entry, "the file must have at most %d entries: remove some", lease.MaxSubjects)
 		}
+		e.line = entry.Line
 		lines[key], list = entry.Line, append(list, e)
 		return nil
 	})

@@ -32,6 +32,15 @@ func judgeGroups(groups map[string]lease.WorkerGroup, now time.Time) (list []Ver
 
 // checkGroup judges the entry of a group. Its record is that of the membership locks.
 func (q inquiry) checkGroup() (cause, reason string) {
+	cause, reason = q.checkWorkers()
+	if crashes := q.record.Crashes; isRepeated(crashes, q.now) { // this cause stays the same while the workers come and go
+		return CauseCrashing, fmt.Sprintf("its workers have crashed or failed at least three times within an hour, most recently %s ago; %s",
+			q.ago(crashes[0]), reason)
+	}
+	return cause, reason
+}
+
+func (q inquiry) checkWorkers() (cause, reason string) {
 	if q.group.Workers > 0 {
 		return checkItems(q.group, q.now)
 	}

@@ -41,6 +41,71 @@ func TestGroupWithoutWorkers(t *testing.T) {
 	})
 }
 
+// join adds a worker without items. It never renews its lease.
+func (s *site) join(ttl time.Duration) *machine.Hold {
+	next := s.hold("probe") // the worker gets the next lease
+	s.release(next, nil)
+	return s.request(machine.Exclusive, ttl, 0, tenants.MemberLock(uint64(next.Lease)+1, division.NewList(nil)))
+}
+
+func TestGroupWhoseWorkersKeepCrashing(t *testing.T) {
+	failure := &machine.WorkOutcome{Detail: "OSError"}
+	restart := func(s *site, times int, outcome *machine.WorkOutcome) {
+		for range times {
+			worker := s.join(time.Hour)
+			time.Sleep(5 * time.Second)
+			s.release(worker, outcome)
+		}
+	}
+	kill := func(s *site, times int, every time.Duration) { // each lease expires 30 s after its successor has joined
+		for range times {
+			s.join(every + 30*time.Second)
+			time.Sleep(every)
+		}
+		time.Sleep(31 * time.Second)
+	}
+	stopTen := func(s *site, outcome *machine.WorkOutcome) {
+		var workers []*machine.Hold
+		for range 10 {
+			workers = append(workers, s.join(time.Hour))
+		}
+		for _, worker := range workers {
+			time.Sleep(2 * time.Minute)
+			s.release(worker, outcome)
+		}
+	}
+	for name, test := range map[string]struct {
+		story func(*site)
+		cause string
+	}{
+		"three failures":     {func(s *site) { restart(s, 3, failure) }, CauseCrashing},
+		"killed quickly":     {func(s *site) { kill(s, 20, 5*time.Second) }, CauseCrashing},
+		"killed slowly":      {func(s *site) { kill(s, 3, 20*time.Minute) }, CauseCrashing},
+		"killed rarely":      {func(s *site) { kill(s, 5, 31*time.Minute) }, ""},
+		"two failures":       {func(s *site) { restart(s, 2, failure) }, ""},
+		"quick deploys":      {func(s *site) { restart(s, 10, nil) }, ""},
+		"scale-down":         {func(s *site) { stopTen(s, nil) }, ""},
+		"one unclean deploy": {func(s *site) { stopTen(s, failure) }, ""},
+		"one outage":         {func(s *site) { kill(s, 10, time.Second) }, ""},
+		"beside a steady worker": {func(s *site) {
+			s.join(duration.Day)
+			restart(s, 5, failure)
+			kill(s, 5, time.Minute)
+		}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, "- {group: tenants, vacant-at-most: 2m}", func(s *site) {
+				test.story(s)
+				s.want(test.cause, "")
+				s.join(duration.Day)
+				s.want(test.cause, "")
+				time.Sleep(time.Hour)
+				s.want("", "")
+			})
+		})
+	}
+}
+
 func TestItemsAreJudgedWithAndWithoutAnEntry(t *testing.T) {
 	for file, rowsWhenCalm := range map[string]int{"[]": 0, "- {group: tenants, vacant-at-most: 1h}": 1} {
 		withSite(t, file, func(s *site) {

@@ -110,6 +110,9 @@ func Judge(list []Expectation, f Facts) []Verdict {
 		}
 		switch v := q.verdict(f.IsRecording); {
 		case v.Cause != "":
+			if warning := e.During.zoneWarning(); warning != "" {
+				v.Reason += "; " + warning
+			}
 			unmet = append(unmet, v)
 		case q.isLastRunBad():
 			troubled = append(troubled, v)

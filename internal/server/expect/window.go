@@ -25,39 +25,55 @@ const (
 var (
 	rangeSign  = regexp.MustCompile(` ?(-|–|—|\.\.) ?| to `)
 	listSign   = regexp.MustCompile(` and |[ ,]+`)
-	hoursRange = regexp.MustCompile(`(?:^|[ ,])` + clockSyntax + `-` + clockSyntax + `$`)
+	hoursRange = regexp.MustCompile(`(?:^|[ ,])` + clockSyntax + `-` + clockSyntax + `(?:$|[ ,])`)
 	dayAliases = map[string]string{"weekdays": "mon-fri", "weekends": "sat-sun", "weekend": "sat-sun", "daily": "mon-sun"}
 )
 
-// parseWindow reads days, hours and a zone, as in "Mon-Fri 08:00-18:00 Europe/Berlin". It needs days or hours, and the default zone is UTC.
+// parseWindow reads days, hours and a zone in any order, as in "Mon-Fri 08:00-18:00 Europe/Berlin". It needs days or hours, and the default zone is UTC.
 // Otherwise it returns nil, and what is wrong.
 func parseWindow(text string) (w *Window, mistake string) {
-	w = &Window{to: minutesPerDay, zone: time.UTC}
+	w = &Window{to: minutesPerDay}
 	words := strings.Fields(text)
-	if len(words) > 0 {
-		last := words[len(words)-1]
-		if zone := loadZone(last); zone != nil {
-			w.zone, words = zone, words[:len(words)-1]
-		} else if strings.Contains(last, "/") {
-			return nil, fmt.Sprintf("%.50q is not a time zone, whose spelling and case must be exact", last)
+	for i, word := range words {
+		zone := loadZone(strings.Trim(word, "(),"))
+		if zone == nil {
+			continue
 		}
+		if w.zone != nil {
+			return nil, fmt.Sprintf("it has two time zones: remove %s or %s", w.zone, zone)
+		}
+		w.zone, words[i] = zone, "," // so that its neighbors do not form a range
 	}
-	text = rangeSign.ReplaceAllString(strings.ToLower(strings.Join(words, " ")), "-")
-	text = strings.TrimSuffix(text, ",")
+	w.zone = cmp.Or(w.zone, time.UTC)
+	text = strings.Join(words, " ")
+	if mistake = w.setTimes(text); mistake != "" {
+		return nil, cmp.Or(zoneMistake(text), mistake)
+	}
+	return w, ""
+}
+
+// setTimes reads the days and the hours. It returns what is wrong, or "".
+func (w *Window) setTimes(text string) (mistake string) {
+	const wrongShape = "write days, one range of hours for all of them, or both"
+	text = strings.Trim(rangeSign.ReplaceAllString(strings.ToLower(text), "-"), ", ")
 	if hours := hoursRange.FindStringSubmatch(text); hours != nil {
-		days := strings.TrimRight(strings.TrimSuffix(text, hours[0]), ", ")
+		before, after, _ := strings.Cut(text, hours[0])
+		if before != "" && after != "" {
+			return wrongShape
+		}
+		days := strings.Trim(before+after, ", ")
 		isLikeCron := days == "" && !strings.ContainsAny(hours[0], ":.m") // "1-5"
 		if isLikeCron || !w.setHours(hours[1:4], hours[4:7]) {
-			return nil, "write the hours as HH:MM-HH:MM on a 24-hour clock"
+			return "write the hours as HH:MM-HH:MM on a 24-hour clock"
 		}
 		text = cmp.Or(days, "daily")
 	}
 	for _, days := range listSign.Split(text, -1) {
 		if !w.addDays(cmp.Or(dayAliases[days], days)) {
-			return nil, "it must have days or one range of hours, and may end with a time zone"
+			return wrongShape
 		}
 	}
-	return w, ""
+	return ""
 }
 
 // setHours takes the groups of clockSyntax for both ends. It rejects hours that may mean the afternoon, as in "1-5pm" and "9:00-5:00".
@@ -71,18 +87,6 @@ func (w *Window) setHours(from, to []string) bool {
 	}
 	endsInAfternoon := w.to < w.from && w.from < 13*60 && len(to[0]) == 1
 	return !endsInAfternoon
-}
-
-// loadZone returns nil for an unknown name, and for the local zone, which may differ between the members.
-func loadZone(name string) *time.Location {
-	if strings.EqualFold(name, "UTC") {
-		return time.UTC
-	}
-	zone, err := time.LoadLocation(name)
-	if err != nil || zone == time.Local || name == "localtime" {
-		return nil
-	}
-	return zone
 }
 
 // parseClock returns the minutes since midnight for the groups of clockSyntax, or -1.

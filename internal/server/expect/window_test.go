@@ -15,6 +15,7 @@ func TestSpellingsOfAWindow(t *testing.T) {
 		"Mon-Fri 08:00-18:00 Europe/Berlin": {"Mon-Fri 08:00-18:00 Europe/Berlin", "Mon-Fri, 8:00 - 18:00, Europe/Berlin", "Mon-Fri 8-18 Europe/Berlin"},
 		"Mon-Sun 09:30-12:00 UTC":           {"9:30am-12pm", "daily 9.30 AM to 12 PM"},
 		"Tue 22:00-06:00 UTC":               {"Tues 22:00-06:00", "Tue 22-6"},
+		"Mon-Fri 09:00-17:00 CET":           {"9am-5pm Mon-Fri CET", "9-17 CET, weekdays", "CET Mon-Fri 9:00 -17:00", "9-17, Mon-Fri (CET)"},
 		"Sat 18:00-24:00 UTC":               {"Sat 18:00-24:00"},
 	} {
 		for _, text := range append(spellings, want) {
@@ -26,7 +27,7 @@ func TestSpellingsOfAWindow(t *testing.T) {
 	for _, text := range []string{
 		"", "UTC", "Europe/Berlin", "Mon-Fri Berlin", "Mon-Fri Local", "Mon-", "S", "Mon-Tue-Wed", "1-5 * * *", "Mon 9-5", "Mon 1-5pm", "Mon 08:00",
 		"Mon 08:00-08:00", "Mon 08:60-10:00", "Mon 08:00-24:01", "Mon 13pm-2pm", "Mon 08:00-12:00,13:00-17:00",
-		"1-5", "Mon 9:00-5:00", "Mon 9am-5", "Mon europe/berlin",
+		"1-5", "Mon 9:00-5:00", "Mon 9am-5", "Mon europe/berlin", "Mon 9-17 Tue", "Mon 09:00 UTC -05:00", "9-12 13-17", "9-17 1-5", "Mon to UTC",
 	} {
 		if w, mistake := parseWindow(text); w != nil || mistake == "" {
 			t.Errorf("%q = %v, want it rejected", text, w)

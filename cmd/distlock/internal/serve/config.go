@@ -51,16 +51,7 @@ This command changes nothing, and does not start or contact a server.`,
 			if errs := f.check(cmd.Flags()); errs != nil {
 				return &cmdline.ExitError{Code: cmdline.ExitFailed, Err: errs}
 			}
-			summary, warnings := output.Pluralize(f.file.keyCount, "setting"), f.allWarnings(time.Now())
-			for _, warning := range warnings {
-				cmdline.Notify("warning: %v", warning)
-			}
-			if len(warnings) > 0 {
-				cmdline.FlushStderr(time.Second) // so that the summary comes last
-				summary += ", " + output.Pluralize(len(warnings), "warning")
-			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: valid, %s\n", output.Printable(args[0]), summary)
-			return err
+			return reportValid(cmd.OutOrStdout(), args[0], output.Pluralize(f.file.keyCount, "setting"), f.allWarnings(time.Now()))
 		},
 	}
 	f.add(cmd.Flags())
@@ -83,9 +74,22 @@ func isExpectations(path string) bool {
 
 func checkExpectations(w io.Writer, path string) error {
 	list, err := expect.Load(path)
-	if err == nil {
-		_, err = fmt.Fprintf(w, "%s: valid, %s\n", output.Printable(path), output.Pluralize(len(list), "expectation"))
+	if err != nil {
+		return err
 	}
+	return reportValid(w, path, output.Pluralize(len(list), "expectation"), expect.Warnings(path, list))
+}
+
+// reportValid prints the warnings about a valid file, and then its summary.
+func reportValid(w io.Writer, path, summary string, warnings []error) error {
+	for _, warning := range warnings {
+		cmdline.Notify("warning: %v", warning)
+	}
+	if len(warnings) > 0 {
+		cmdline.FlushStderr(time.Second) // so that the summary comes last
+		summary += ", " + output.Pluralize(len(warnings), "warning")
+	}
+	_, err := fmt.Fprintf(w, "%s: valid, %s\n", output.Printable(path), summary)
 	return err
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/distlock/distlock/internal/pki"
 	"github.com/distlock/distlock/internal/server/auth"
+	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/issuers"
 	"github.com/distlock/distlock/internal/tlsfiles"
 	"github.com/distlock/distlock/internal/userfile"
@@ -57,7 +58,7 @@ func (f *serveFlags) logWarnings(now time.Time) {
 }
 
 // allWarnings returns the warnings for `config check`. Unlike the log, they cover HTTP, which many
-// clusters do not use, and expired certificates, which the server reports by itself.
+// clusters do not use, and expired certificates and the expectations, which the server reports by itself.
 func (f *serveFlags) allWarnings(now time.Time) []error {
 	c := newCrossCheck(f, now)
 	c.checkHTTPAddress()
@@ -67,7 +68,8 @@ func (f *serveFlags) allWarnings(now time.Time) []error {
 	if err := c.peers.InTime(now); err != nil {
 		c.warn("peer-cert", "%v", err)
 	}
-	return slices.Concat(f.Mistakes, c.warnings)
+	expectations, _ := expect.Load(f.Expectations) // the check has reported an invalid file
+	return slices.Concat(f.Mistakes, c.warnings, expect.Warnings(f.Expectations, expectations))
 }
 
 // warn records a warning, with the setting's line if the configuration file sets it.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/jonboulle/clockwork"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc/codes"
 
 	"github.com/distlock/distlock/internal/server"
@@ -64,18 +66,20 @@ func TestVerdictsSurviveRollingRestart(t *testing.T) {
 - {lock: fails, succeeds-every: 10s}
 - {lock: absent, succeeds-every: 10s}
 - {prefix: orders/, refused-at-most: 5%}
+- {group: crashes, vacant-at-most: 1h}
 - {lock: monthly, succeeds-every: 32d}`))
 		leader := all.Leader()
 		runJob(leader, "monthly", true)
 		runJob(leader, "fails", false)
 		leader.Acquire("orders/1", time.Hour)
 		for range 3 {
+			runJob(leader, "crashes/workers/1/0-00000000", false)
 			leader.Acquire("throttle", time.Second)
 			leader.Locks().Acquire(t.Context(), &pb.AcquireRequest{Names: []string{"orders/1"}, Ttl: rig.Span(time.Minute)})
 			time.Sleep(time.Minute)
 		}
-		want := []string{"fails=failed", "absent=not-run", "orders/=refused", "throttle=expiring", "monthly="}
-		success := wantVerdicts(t.Context(), all[1], want...)[4].GetLastSuccessAt()
+		want := []string{"fails=failed", "absent=not-run", "orders/=refused", "crashes=crashing", "throttle=expiring", "monthly="}
+		success := wantVerdicts(t.Context(), all[1], want...)[5].GetLastSuccessAt()
 		for i, r := range all {
 			if err := r.Stop(); err != nil {
 				t.Fatal(err)
@@ -88,7 +92,7 @@ func TestVerdictsSurviveRollingRestart(t *testing.T) {
 			all[i] = rig.Start(t, func(c *server.Config) { *c = r.Config })
 			time.Sleep(5 * time.Second)
 		}
-		if after := wantVerdicts(t.Context(), all.Leader(), want...)[4].GetLastSuccessAt(); success == nil || !after.AsTime().Equal(success.AsTime()) {
+		if after := wantVerdicts(t.Context(), all.Leader(), want...)[5].GetLastSuccessAt(); success == nil || !after.AsTime().Equal(success.AsTime()) {
 			t.Errorf("last success = %v, want %v", after, success)
 		}
 		for i, r := range all {
@@ -148,6 +152,18 @@ func TestExpectationsAreReloaded(t *testing.T) {
 		wantVerdicts(t.Context(), leader, "expectations=invalid", "job=")
 		if differs() {
 			t.Errorf("settings = %v, want no difference", leader.Status().GetSettings())
+		}
+	})
+}
+
+func TestMisleadingZoneIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		core, logs := observer.New(zap.WarnLevel)
+		r := rig.Start(t, withExpectations(t, "- {lock: job, succeeds-every: 1h, during: Mon EST}"), func(c *server.Config) { c.Logger = zap.New(core) })
+		time.Sleep(time.Minute)
+		r.Reload()
+		if got := logs.FilterMessage("an expectation probably has a mistake").Len(); got != 2 {
+			t.Errorf("got %d warnings, want one at the start and one at the reload", got)
 		}
 	})
 }
