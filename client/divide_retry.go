@@ -17,6 +17,8 @@ const (
 	failingAfter      = 3 // failures in a row
 	// A call that lasts twice as long as the previous failed one, within these limits, ends a series of failures.
 	minRecovery, maxRecovery = 30 * time.Second, 5 * time.Minute
+	// A worker that leaves this soon after a failure is assumed to leave because of it.
+	fatalFailureAge = 2 * time.Second
 )
 
 // workUntilStopped calls the function again whenever it returns early. A failing item keeps its worker,
@@ -35,6 +37,7 @@ func (cl *claim) workUntilStopped(l *Lock) {
 			w.pause(cl.ctx, pause)
 			continue
 		}
+		cl.recordFailure(err)
 		w.report(cl.item, err)
 		if took >= recovery {
 			failures = 0
@@ -47,6 +50,27 @@ func (cl *claim) workUntilStopped(l *Lock) {
 			cl.publishFailure(l, new(errorType(err)))
 		}
 		w.pause(cl.ctx, jitter(pause))
+	}
+}
+
+// recordFailure saves an error for setLeaveOutcome, unless the request to stop may have caused it.
+func (cl *claim) recordFailure(err error) {
+	if cl.ctx.Err() != nil {
+		return
+	}
+	w := cl.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.lastFailure, w.failedAt = errorType(err), w.client.clock.Now()
+}
+
+// setLeaveOutcome makes the release of the membership lock report a recent failure, so that the server can distinguish a crash from a deploy.
+func (w *worker) setLeaveOutcome(membership *Lock) {
+	w.mu.Lock()
+	failure, failedAt := w.lastFailure, w.failedAt
+	w.mu.Unlock()
+	if failure != "" && w.client.clock.Since(failedAt) < fatalFailureAge {
+		membership.SetOutcome(Outcome{Detail: failure})
 	}
 }
 

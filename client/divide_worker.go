@@ -41,6 +41,9 @@ type worker struct {
 	list   division.List
 	view   *division.View
 	claims map[string]*claim // by item; includes those under an earlier lease that are still ending
+
+	lastFailure string // the type of the latest error of work
+	failedAt    time.Time
 }
 
 // run joins the group, and does so again after each loss of its lease.
@@ -184,6 +187,7 @@ func (w *worker) announce(ctx context.Context, lease *Lease) error {
 	var held *Lock
 	defer func() {
 		if held != nil {
+			w.setLeaveOutcome(held)
 			giveBack(held)
 		}
 	}()

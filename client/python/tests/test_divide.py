@@ -11,6 +11,7 @@ import pytest
 
 import distlock
 from distlock import worker
+from distlock.proto import v1_pb2 as pb
 
 
 def until(condition):
@@ -327,3 +328,17 @@ def test_worker_reports_that_it_cannot_join():
     with distlock.Client("127.0.0.1:1", timeout=0.2) as client:
         client.divide("g", ["a"], lambda *_: None, on_error=on_error, stop=stop)
     assert [(item, isinstance(error, distlock.UnavailableError)) for item, error in errors] == [("", True)]
+
+
+@pytest.mark.parametrize("when, max_age, want", [("before", 3600, "OSError"), ("before", 0, ""), ("after", 3600, "")])
+def test_leaving_reports_a_recent_failure(group: Group, monkeypatch: pytest.MonkeyPatch, when: str, max_age: float, want: str) -> None:
+    def fail(item: str, lock: object) -> None:
+        raise OSError
+
+    monkeypatch.setattr(worker, "FATAL_FAILURE_AGE", max_age)
+    _, leave = group.join("threads", ["a"], **{when: fail})
+    until(lambda: group.errors if when == "before" else group.starts)
+    revision = distlock.thread.run(group.operator._core.call(pb.ListRequest(prefix=group.name))).revision
+    leave()
+    ended = next(group.operator.watch(group.name + "/workers/", revision + 1))
+    assert (ended.HasField("outcome"), ended.outcome.succeeded, ended.outcome.detail) == (bool(want), False, want)

@@ -223,6 +223,34 @@ func TestDivideDoesNotMarkRareFailures(t *testing.T) {
 	})
 }
 
+func TestDivideReportsLeavingAfterAFailure(t *testing.T) {
+	for leaveAfter, wantFailure := range map[time.Duration]bool{time.Second: true, 3 * time.Second: false} {
+		runGroupScene(t, 1, func(s *groupScene) {
+			var calls atomic.Int32
+			w := s.start(s.items, func(ctx context.Context, _ string, _ *client.Lock) error {
+				if calls.Add(1) > 1 {
+					<-ctx.Done()
+				}
+				return errors.New("the connection is closed")
+			}, client.Settle(0))
+			time.Sleep(leaveAfter)
+			w.leave()
+			for e, err := range s.operator.Watch(s.Context(), "g/workers/", 1) {
+				if err != nil {
+					s.Fatal(err)
+				}
+				if e.Kind != client.EventEnded {
+					continue
+				}
+				if hasFailed := e.Outcome != nil && !e.Outcome.Succeeded; hasFailed != wantFailure {
+					s.Errorf("outcome after %v = %+v, want a failure: %t", leaveAfter, e.Outcome, wantFailure)
+				}
+				return
+			}
+		})
+	}
+}
+
 func TestDivideSpreadsRetries(t *testing.T) {
 	runGroupScene(t, 20, func(s *groupScene) {
 		var times sync.Map

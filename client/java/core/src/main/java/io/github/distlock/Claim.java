@@ -130,6 +130,9 @@ final class Claim {
             long began = System.nanoTime();
             Throwable failure = call(hold, restarts);
             boolean mustStop = isStopped() || !hold.isHeld();
+            if (failure != null && !mustStop) {
+                worker.recordFailure(failure);
+            }
             if (failure != null && !(mustStop && isCancellation(failure))) {
                 worker.report(item, failure);
             }

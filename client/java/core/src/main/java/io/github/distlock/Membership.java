@@ -53,6 +53,7 @@ final class Membership {
         }
         claims.forEach(Claim::stop);
         if (announced != null) {
+            worker.setLeaveOutcome(announced);
             announced.giveBack();
         }
         if (lease.hasEnded()) {

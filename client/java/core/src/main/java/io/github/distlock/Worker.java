@@ -30,6 +30,8 @@ final class Worker {
     }
 
     private static final long REJOIN_PAUSE = TimeUnit.SECONDS.toNanos(1);
+    /** A worker that leaves this soon after a failure is assumed to leave because of it. */
+    private static final long FATAL_FAILURE_AGE = TimeUnit.SECONDS.toNanos(2);
     /** Limits the requests for free items that await a response, so that a large share does not time out at a slow server. */
     private static final int MAX_TRIES = 16;
     private static final Set<String> PERMANENT = Set.of(
@@ -54,6 +56,8 @@ final class Worker {
     private final Set<Task> tasks = Collections.newSetFromMap(new WeakHashMap<>());
     private final CompletableFuture<@Nullable Throwable> firstListFailure = new CompletableFuture<>();
     private final CompletableFuture<Boolean> failed = new CompletableFuture<>();
+    private volatile String lastFailure = "";
+    private volatile long failedAt;
 
     Worker(Distlock client, Session session, String group, ItemWork work, DivideOptions options) {
         if (group.isEmpty() || (group + "/").contains("/items/")) {
@@ -117,6 +121,18 @@ final class Worker {
             Threads.execute(() -> Log.warn("failed to read group \"" + group + "\" or its list of items", error));
         } else {
             Threads.execute(() -> Log.warn("item \"" + item + "\" of group \"" + group + "\" failed", error));
+        }
+    }
+
+    void recordFailure(Throwable failure) {
+        failedAt = session.now();
+        lastFailure = failure.getClass().getName();
+    }
+
+    /** Makes the release of the membership lock report a recent failure, so that the server can distinguish a crash from a deploy. */
+    void setLeaveOutcome(Hold membership) {
+        if (!lastFailure.isEmpty() && session.now() - failedAt < FATAL_FAILURE_AGE) {
+            membership.setOutcome(false, lastFailure);
         }
     }
 

@@ -145,6 +145,25 @@ class DivideTest {
         assertEquals(Map.entry("a", failure), Await.next("the report", errors));
     }
 
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void leavingReportsOnlyAnEarlierFailure(boolean failsFirst) throws Exception {
+        try (var frozen = Distlock.builder(SERVER.url()).clock(new LeaseClock(() -> 0, () -> 0, () -> 0)).build();
+                Watch<LockEvent> watch = other.watch(group + "/workers/", other.list(group).revision() + 1)) {
+            Background<?> worker = divide(frozen, Items.fixed("a"), (item, hold) -> {
+                if (failsFirst) {
+                    throw new IOException();
+                }
+                work(item, hold);
+            }, options);
+            BlockingQueue<?> calls = failsFirst ? errors : started;
+            Await.next("the call", calls);
+            worker.interrupt();
+            assertEquals("granted", watch.next().kind());
+            assertEquals(failsFirst ? new Outcome(false, "java.io.IOException") : null, watch.next().outcome());
+        }
+    }
+
     @Test
     void lostLeaseAndRejoiningAreLogged() throws Exception {
         divide(Items.fixed("a"), this::work, options);
