@@ -28,7 +28,7 @@ Expectations are in the file that 'distlock serve --expectations' names:
     during: Mon-Fri Europe/Berlin
     runs-at-most: 2h
     never-fails: true
-  - lock: scheduler        # an election, or a service that runs once
+  - lock: scheduler        # an election, or a single-instance service
     vacant-at-most: 1m
   - prefix: orders/        # a service's locks
     refused-at-most: 5%
