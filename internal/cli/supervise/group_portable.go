@@ -49,7 +49,7 @@ func (w *watchdog) terminate([]process) {
 	} else {
 		syscall.Kill(-w.group, syscall.SIGTERM)
 	}
-	if !onTerminal() {
+	if !OnTerminal() {
 		syscall.Kill(-w.group, syscall.SIGCONT)
 	}
 }

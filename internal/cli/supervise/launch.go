@@ -22,14 +22,15 @@ const (
 type launch struct {
 	group              int // the command's process group, or 0 for a new one
 	ttl                time.Duration
-	signalsCommandOnly bool     // see Command.SignalCommandOnly
-	words              []string // the program's path, followed by its arguments
+	deadline           time.Duration // see bootNow; a separate line would be dropped if the words fill the pipe
+	signalsCommandOnly bool          // see Command.SignalCommandOnly
+	words              []string      // the program's path, followed by its arguments
 }
 
 // encode separates the words with NUL, the only byte that they cannot contain.
 func (l launch) encode() []byte {
 	words := strings.Join(l.words, "\x00")
-	return fmt.Appendf(nil, "launch %d %d %t %d\n%s", l.group, int64(l.ttl), l.signalsCommandOnly, len(words), words)
+	return fmt.Appendf(nil, "launch %d %d %t %d\n%sdeadline %d\n", l.group, int64(l.ttl), l.signalsCommandOnly, len(words), words, int64(l.deadline))
 }
 
 // readLaunch reads what encode has written, and nothing beyond it.
@@ -39,8 +40,11 @@ func readLaunch(from pipe) (l launch, err error) {
 		return l, err
 	}
 	words := make([]byte, size)
-	_, err = io.ReadFull(from, words)
+	if _, err := io.ReadFull(from, words); err != nil {
+		return l, err
+	}
 	l.words = strings.Split(string(words), "\x00")
+	_, err = fmt.Fscanf(from, "deadline %d\n", (*int64)(&l.deadline))
 	return l, err
 }
 

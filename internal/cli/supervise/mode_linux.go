@@ -106,7 +106,7 @@ func (p *Process) commandStopped(sig syscall.Signal) {
 	switch {
 	case sig == syscall.SIGTSTP && !shellCanResume():
 		p.Signal(syscall.SIGCONT)
-	case sig != syscall.SIGSTOP || onTerminal() && !p.witness.groupReceived(sig): // a SIGSTOP to the group has already stopped this process
+	case sig != syscall.SIGSTOP || OnTerminal() && !p.witness.groupReceived(sig): // a SIGSTOP to the group has already stopped this process
 		p.emit(Event{Stopped: sig})
 	}
 }
@@ -198,7 +198,7 @@ func (w *watchdog) terminate(family []process) {
 	}
 	// Leave a command that is suspended on a terminal stopped until SIGKILL, because a
 	// resumed shell would take over the terminal.
-	if command, _ := readProcess(w.pid); !command.stopped || !onTerminal() {
+	if command, _ := readProcess(w.pid); !command.stopped || !OnTerminal() {
 		signalAll(family, syscall.SIGCONT, hasTime)
 	}
 }

@@ -148,7 +148,7 @@ func (p *Process) requestSuspend(sig syscall.Signal) {
 // terminal, every group but the session leader's is a shell's job.
 func shellCanResume() bool {
 	session, _ := unix.Getsid(0)
-	return session != syscall.Getpgrp() && onTerminal()
+	return session != syscall.Getpgrp() && OnTerminal()
 }
 
 // Forward sends the command a signal that this process received.

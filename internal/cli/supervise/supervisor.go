@@ -118,7 +118,8 @@ func (s *Supervisor) Start(c Command) (*Process, error) {
 		return nil, &StartError{c.Path, err}
 	}
 	s.handleStops()
-	start := launch{group: group, ttl: c.TTL, signalsCommandOnly: c.SignalCommandOnly, words: append([]string{c.Path}, c.Args...)}
+	start := launch{group: group, ttl: c.TTL, deadline: bootNow() + c.Left(), signalsCommandOnly: c.SignalCommandOnly,
+		words: append([]string{c.Path}, c.Args...)}
 	_, _ = p.pipes.to.Write(start.encode()) // it fails only if the watchdog has died, which listen reports
 	p.sendDeadline()
 	go p.forwardRenewals()

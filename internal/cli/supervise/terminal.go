@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onTerminal reports whether this process has a controlling terminal, in which case a shell may be
+// OnTerminal reports whether this process has a controlling terminal, in which case a shell may be
 // waiting for its process group.
-func onTerminal() bool { return withTerminal(func(int) {}) }
+func OnTerminal() bool { return withTerminal(func(int) {}) }
 
 // withTerminal calls do with the controlling terminal, and reports whether there is one.
 func withTerminal(do func(fd int)) bool {

@@ -81,13 +81,9 @@ func watchdogMain() int {
 	unix.Write(out, []byte(ready))
 	l, err := readLaunch(w.from)
 	if err != nil {
-		return 1
-	}
-	w.ttl, w.signalsCommandOnly = l.ttl, l.signalsCommandOnly
-	// Read only the first deadline here.
-	if _, err := fmt.Fscanf(w.from, "deadline %d\n", (*int64)(&w.deadline)); err != nil {
 		return 1 // the supervisor died before the command started
 	}
+	w.ttl, w.deadline, w.signalsCommandOnly = l.ttl, l.deadline, l.signalsCommandOnly
 	begin, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		return 1
