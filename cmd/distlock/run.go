@@ -62,8 +62,9 @@ SIGUSR2, that signal skips the descendants that have no handler for it. After a
 recall, the command must exit by the recall's deadline.
 
 Use --signal-command-only for a service that stops its own workers. Only the
-command then gets these signals and SIGTERM. SIGKILL, SIGCONT and pauses still
-cover all descendants.
+command then gets these signals and SIGTERM, so a script must start the service
+with exec. SIGKILL, SIGCONT and pauses still cover all descendants. While such a
+run waits, it ignores SIGUSR1, SIGUSR2 and, without a terminal, SIGHUP.
 
 If a lock name starts with a dash, put it between two '--' separators:
   distlock run -- -name -- CMD

@@ -43,6 +43,7 @@ type runner struct {
 
 	identity atomic.Pointer[client.Identity] // nil until readLock has fetched it
 
+	hadTerminal    bool // recorded at the start, because a hang-up removes the terminal
 	wasAskedToStop bool // the command's exit code 0 does not show that it has finished its work
 
 	hasMinHold   bool        // the server enforces --hold-at-least
@@ -65,6 +66,8 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	r.hadTerminal = supervise.OnTerminal() || isInteractive()
+	r.warnAboutUnit()
 	s, err := supervise.New()
 	if err != nil {
 		return fmt.Errorf("distlock run: %w", err)
@@ -108,7 +111,7 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 		return r.notStarted(lock, startExitCode(err), explainStart(path, errors.Unwrap(err)))
 	}
 	if result.Leftovers != "" {
-		cmdline.Notify("killed processes that the command left running: %s; make the command wait for them", output.Printable(result.Leftovers))
+		cmdline.Notify("killed processes that the command left running: %s; %s", output.Printable(result.Leftovers), r.leftoverAdvice())
 	}
 	if hint := scriptHint(path, result.Code); hint != "" {
 		cmdline.Notify("%s: %s", output.Printable(path), hint)
@@ -119,6 +122,14 @@ func (o *runOptions) run(cmd *cobra.Command) error {
 		return &cmdline.ExitError{Code: cmdline.ExitReplaced, Err: err}
 	}
 	return err
+}
+
+// leftoverAdvice says how to keep descendants from outliving the command.
+func (r *runner) leftoverAdvice() string {
+	if r.signalCommandOnly {
+		return "make the command wait for them; a script must start its service with exec, or the service gets no signals"
+	}
+	return "make the command wait for them"
 }
 
 // superviseCommand handles signals, recalls and the loss of the lock until the command exits.
@@ -290,9 +301,20 @@ func timeToExpiry(lock *client.Lock) string {
 	return output.Duration(lock.Remaining() + effectiveTTL(lock)/6)
 }
 
-// ignorable reports whether a wait should continue despite the signal.
-func ignorable(sig os.Signal) bool {
-	return sig == syscall.SIGWINCH || sig == syscall.SIGCONT || sig == syscall.SIGTSTP
+// ignores reports whether a wait before or after the command continues despite the signal. Reloads and
+// log rotations signal a service on every host, including the standbys.
+func (r *runner) ignores(sig os.Signal) bool {
+	switch sig {
+	case syscall.SIGWINCH, syscall.SIGCONT, syscall.SIGTSTP:
+		return true
+	case r.recall: // this service takes it as a request to stop
+		return false
+	case syscall.SIGUSR1, syscall.SIGUSR2:
+		return r.isService()
+	case syscall.SIGHUP: // on a terminal, it means that the user has left
+		return r.isService() && !r.hadTerminal
+	}
+	return false
 }
 
 // onRenew and onWarning are called from the client's goroutines.

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
 	"github.com/distlock/distlock/cmd/distlock/internal/output"
@@ -74,9 +76,15 @@ func (r *runner) awaitSignal(ctx context.Context) error {
 	for {
 		select {
 		case sig := <-r.signals:
-			if !ignorable(sig) {
-				return cmdline.ExitBySignal(sig.(syscall.Signal), context.Canceled)
+			if r.ignores(sig) {
+				continue
 			}
+			number, _ := sig.(syscall.Signal)
+			if !asksToExit(sig) && !r.hadTerminal && !r.isService() {
+				cmdline.Notify("%s ended the wait for %s; if the command is a service, add --signal-command-only",
+					unix.SignalName(number), output.QuoteNames(r.names))
+			}
+			return cmdline.ExitBySignal(number, context.Canceled)
 		case <-ctx.Done():
 			return nil
 		}

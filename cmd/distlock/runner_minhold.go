@@ -107,7 +107,7 @@ func (r *runner) waitAtLeast(lock *client.Lock, granted time.Time) bool {
 		case <-lock.Recalled():
 			return true
 		case sig := <-r.signals:
-			if ignorable(sig) {
+			if r.ignores(sig) {
 				continue
 			}
 			r.settled = true
@@ -139,7 +139,7 @@ func (r *runner) waitWhileClosed(c *client.Client, lock *client.Lock, granted ti
 		case <-ctx.Done():
 			return
 		case sig := <-r.signals:
-			if !ignorable(sig) {
+			if !r.ignores(sig) {
 				left = max(r.holdAtLeast-time.Since(granted), 0)
 				cmdline.Notify("%s closed for another %s; to end that early, run: %s", lockSubject(lock), output.Duration(left), r.openCommands(lock))
 				return

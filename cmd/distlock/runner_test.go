@@ -4,6 +4,7 @@ package main
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -64,6 +65,28 @@ func TestRunExitCodeAndRelease(t *testing.T) {
 					t.Errorf("%+v (%v), want it released: %t", k, err, x.released)
 				}
 			})
+		})
+	}
+}
+
+// TestRunReloadDuringMinimumHold checks that a reload does not cut a service's --hold-at-least short.
+func TestRunReloadDuringMinimumHold(t *testing.T) {
+	for _, hasMinHold := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clienttest.StartInBubble(t).Client(t)
+			lock, err := c.Acquire(t.Context(), "web")
+			if err != nil {
+				t.Fatal(err)
+			}
+			signals := make(chan os.Signal, 1)
+			signals <- syscall.SIGHUP
+			options := &runOptions{remote: remote{timeout: time.Second}, holdAtLeast: time.Second, signalCommandOnly: true}
+			r := &runner{runOptions: options, signals: signals, hasMinHold: hasMinHold}
+			granted := time.Now()
+			err = r.finish(c, lock, supervise.Result{}, granted)
+			if waited := time.Since(granted); err != nil || waited < time.Second {
+				t.Errorf("enforced by the server: %t: waited %v (%v), want 1s", hasMinHold, waited, err)
+			}
 		})
 	}
 }
