@@ -84,6 +84,7 @@ func recipes(t *testing.T) (commands []string, files []block) {
 					}
 				}
 			case b.language == "yaml": // the orms suite tests the expectation, with Prometheus
+			case b.language == "ini": // TestSystemdUnit tests the unit
 			default:
 				t.Errorf("%s:%d: cannot test an unnamed %q block", page.file, b.line, b.language)
 			}
