@@ -18,8 +18,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"google.golang.org/grpc/test/bufconn"
 )
 
 const (
@@ -86,13 +84,13 @@ func DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 		return nil, opError("dial", at, err)
 	}
 	from := netip.AddrPortFrom(loopback, newPort())
-	near, far := pipe()
+	up, down := newPipe(), newPipe()
 	mu.Lock()
 	defer mu.Unlock()
 	if l := listeners[at]; l != nil {
 		select {
-		case l.accepted <- &conn{Conn: far, local: at, remote: from}:
-			return &conn{Conn: near, local: from, remote: at}, nil
+		case l.accepted <- &conn{in: up, out: down, local: at, remote: from}:
+			return &conn{in: down, out: up, local: from, remote: at}, nil
 		default: // the backlog is full
 		}
 	}
@@ -126,18 +124,6 @@ func parse(address string) (netip.AddrPort, error) {
 		ip = loopback
 	}
 	return netip.AddrPortFrom(ip, uint16(n)), nil
-}
-
-// pipe returns both ends of a buffered connection.
-func pipe() (near, far net.Conn) {
-	l := bufconn.Listen(bufferSize)
-	accepted := make(chan net.Conn)
-	go func() {
-		c, _ := l.Accept() // l is never closed
-		accepted <- c
-	}()
-	near, _ = l.Dial()
-	return near, <-accepted
 }
 
 func opError(op string, at netip.AddrPort, err error) error {
@@ -192,62 +178,45 @@ func (l *listener) Close() error {
 // Addr implements net.Listener.
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.at) }
 
-// conn wraps a buffered connection to provide addresses and the errors of package net.
+// conn is one end of a connection on the shared network.
 type conn struct {
-	net.Conn
+	in, out       *pipe
 	local, remote netip.AddrPort
-
-	mu           sync.Mutex
-	readDeadline time.Time
 }
 
 func (c *conn) Read(b []byte) (int, error) {
-	for {
-		n, err := c.Conn.Read(b)
-		err = c.translate("read", err)
-		if !errors.Is(err, os.ErrDeadlineExceeded) || !c.clearStaleTimeout() {
-			return n, err
-		}
-	}
+	n, err := c.in.read(b)
+	return n, c.wrapError("read", err)
 }
 
-// clearStaleTimeout undoes a timeout if the read deadline has not passed, and reports whether it
-// did. In bufconn, the timer of a deadline can still take effect after the deadline was replaced.
-// net/http provokes that after every request, when it interrupts a read with a past deadline.
-func (c *conn) clearStaleTimeout() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.readDeadline.IsZero() && !time.Now().Before(c.readDeadline) {
-		return false
-	}
-	return c.Conn.SetReadDeadline(c.readDeadline) == nil
+func (c *conn) Write(b []byte) (int, error) {
+	n, err := c.out.write(b)
+	return n, c.wrapError("write", err)
+}
+
+func (c *conn) Close() error {
+	c.in.close(&c.in.reader)
+	c.out.close(&c.out.writer)
+	return nil
 }
 
 func (c *conn) SetReadDeadline(t time.Time) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.readDeadline = t
-	return c.Conn.SetReadDeadline(t)
+	c.in.setDeadline(&c.in.reader, t)
+	return nil
+}
+
+func (c *conn) SetWriteDeadline(t time.Time) error {
+	c.out.setDeadline(&c.out.writer, t)
+	return nil
 }
 
 func (c *conn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
-func (c *conn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
-	return n, c.translate("write", err)
-}
-
-func (c *conn) translate(op string, err error) error {
-	var timeout net.Error
-	switch {
-	case err == nil || errors.Is(err, io.EOF):
+func (c *conn) wrapError(op string, err error) error {
+	if err == nil || errors.Is(err, io.EOF) {
 		return err
-	case errors.Is(err, io.ErrClosedPipe):
-		err = net.ErrClosed
-	case errors.As(err, &timeout):
-		err = os.ErrDeadlineExceeded
 	}
 	return opError(op, c.remote, err)
 }

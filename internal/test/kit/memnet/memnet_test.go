@@ -64,6 +64,22 @@ func TestReplacedDeadlineHasNoEffect(t *testing.T) {
 	})
 }
 
+func TestFullBufferBlocksWriter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, buffered = 1 << 20, 64 << 10
+		near, far := connect(t)
+		time.AfterFunc(time.Second, func() { near.SetWriteDeadline(time.Now().Add(time.Second)) })
+		if n, err := near.Write(make([]byte, size)); n != buffered || !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("write without a reader = %d, %v, want %d and a timeout", n, err, buffered)
+		}
+		near.SetWriteDeadline(time.Time{})
+		go near.Write(make([]byte, size))
+		if _, err := io.ReadFull(far, make([]byte, buffered+size)); err != nil {
+			t.Errorf("read: %v", err)
+		}
+	})
+}
+
 func TestClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := connect(t)
