@@ -125,11 +125,11 @@ func (h *History) Add(e Event) {
 	h.events = append(h.events, e)
 }
 
-// Events returns the events in the order in which they were added.
+// Events returns the events in the order in which they were added. The caller must not modify them.
 func (h *History) Events() []Event {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return slices.Clone(h.events)
+	return slices.Clip(h.events)
 }
 
 var kindNames = map[Kind]string{

@@ -7,10 +7,14 @@ import (
 	"time"
 )
 
-// byTime returns the events sorted by time.
+// byTime returns the events sorted by time. The caller must not modify them.
 func (h *History) byTime() []Event {
 	list := h.Events()
-	slices.SortStableFunc(list, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
+	compare := func(a, b Event) int { return cmp.Compare(a.At, b.At) }
+	if !slices.IsSortedFunc(list, compare) {
+		list = slices.Clone(list)
+		slices.SortStableFunc(list, compare)
+	}
 	return list
 }
 
