@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -187,8 +188,19 @@ func TestHarmlessCopiesStopNobody(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, _, configs := recoveredMembers(t)
 				start(c, configs["n1"])
+				var dialedCopy atomic.Bool
+				c.net.mu.Lock()
+				c.net.dialed = func(from, address string) {
+					if from != "n1" && address == configs["n1"].PeerAddress {
+						dialedCopy.Store(true)
+					}
+				}
+				c.net.mu.Unlock()
 				members := []*node{c.start(configs["n2"]), c.start(configs["n3"])}
 				time.Sleep(time.Minute)
+				if !dialedCopy.Load() {
+					t.Error("no member dialed the other cluster")
+				}
 				for _, n := range members {
 					if err := n.Err(); err != nil {
 						t.Errorf("%s stopped: %v", n.nodeID, err)

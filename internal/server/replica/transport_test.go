@@ -81,7 +81,11 @@ func TestLateTimeoutNowIsIgnored(t *testing.T) {
 				}
 				for _, pair := range pairs {
 					from, to := pair[0], pair[1]
-					_ = from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}, &raft.TimeoutNowResponse{})
+					request := &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}
+					err := from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), request, &raft.TimeoutNowResponse{})
+					if err == nil || err.Error() != errObsolete.Error() { // raft transmits only the text
+						t.Errorf("TimeoutNow from %s to %s = %v, want %v", from.nodeID, to.nodeID, err, errObsolete)
+					}
 					time.Sleep(time.Second)
 					if !l.leadsIn(term) {
 						t.Fatalf("a late TimeoutNow from %s to %s has deposed %s", from.nodeID, to.nodeID, l.nodeID)

@@ -175,6 +175,7 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 		prefix bool
 		allow  []string
 	}
+	decisions := make(map[bool]int)
 	for n := range 10 {
 		rules := map[string][]rule{} // by principal
 		var roles, bindings strings.Builder
@@ -234,6 +235,7 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 				for _, name := range asked {
 					want = want && may(who, way.verb, name)
 				}
+				decisions[want]++
 				err := way.ask(g.As(t, who), g.Server, name)
 				if got := status.Code(err) != codes.PermissionDenied; got != want {
 					t.Fatalf("policy %d: %s calls %s on %q: %v; want allowed: %v\n%s", n, who, way.name, name, err, want, text)
@@ -256,6 +258,9 @@ func checkEntryPoints(t *testing.T, random *rand.Rand) {
 				}
 			}
 		}
+	}
+	if len(decisions) != 2 {
+		t.Errorf("calls by whether they were allowed = %v, want some of each", decisions)
 	}
 }
 
