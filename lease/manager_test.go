@@ -11,10 +11,14 @@ import (
 	"github.com/jonboulle/clockwork"
 	"go.uber.org/goleak"
 
+	"github.com/distlock/distlock/internal/test/kit/tune"
 	"github.com/distlock/distlock/lease/machine"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	tune.UseMemory()
+	goleak.VerifyTestMain(m)
+}
 
 // rig is a manager on a memory log, in a synctest bubble. It uses the bubble's clock, so time
 // passes only when all goroutines are blocked.

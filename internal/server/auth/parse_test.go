@@ -146,6 +146,15 @@ func TestParse(t *testing.T) {
 	}
 }
 
+var compiledPatterns = make(map[string]*regexp.Regexp)
+
+func compilePattern(pattern string) *regexp.Regexp {
+	if compiledPatterns[pattern] == nil {
+		compiledPatterns[pattern] = regexp.MustCompile(pattern)
+	}
+	return compiledPatterns[pattern]
+}
+
 // TestSchemaAgreesWithParser checks that docs/policy.schema.json accepts and rejects the same
 // policies as the parser, except for rules that a schema cannot express.
 func TestSchemaAgreesWithParser(t *testing.T) {
@@ -284,7 +293,7 @@ func (s schema) checkKeyword(of map[string]any, word string, arg, value any, pat
 			return wrong()
 		}
 	case "pattern":
-		if isText && !regexp.MustCompile(arg.(string)).MatchString(text) {
+		if isText && !compilePattern(arg.(string)).MatchString(text) {
 			return wrong()
 		}
 	case "minLength":

@@ -30,7 +30,9 @@ func startCluster(t *testing.T) (address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(server.Config{Listener: l, DataDir: dir, DrainTimeout: 10 * time.Millisecond, HistoryAge: time.Hour, HistoryBytes: 1 << 20})
+	s, err := server.New(server.Config{
+		Listener: l, DataDir: dir, SegmentBytes: 1 << 20, DrainTimeout: 10 * time.Millisecond, HistoryAge: time.Hour, HistoryBytes: 1 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,7 @@ func serveAt(t *testing.T, address, dir string) (stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := server.New(server.Config{Listener: l, InMemory: dir == "", DataDir: dir, DrainTimeout: 10 * time.Millisecond})
+	s, err := server.New(server.Config{Listener: l, InMemory: dir == "", DataDir: dir, SegmentBytes: 1 << 20, DrainTimeout: 10 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}

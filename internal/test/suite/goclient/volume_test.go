@@ -22,20 +22,30 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
+// closeAll closes clients concurrently. Without a server, each Close waits for its timeout while the other clients keep dialing.
+func closeAll(clients []*client.Client) {
+	var closing sync.WaitGroup
+	for _, c := range clients {
+		closing.Go(func() { c.Close() })
+	}
+	closing.Wait()
+}
+
 // TestCrowdedMemberLetsClientsMove checks that a leader with many clients keeps serving after the handover.
 func TestCrowdedMemberLetsClientsMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := startHidden(t)
-		var c *client.Client
-		for i := range 300 {
-			c, _ = countDials(t, h.members[0].address)
-			acquire(t, c, fmt.Sprint("lock/", i))
+		clients := make([]*client.Client, 300)
+		for i := range clients {
+			clients[i], _ = countDials(t, h.members[0].address)
+			acquire(t, clients[i], fmt.Sprint("lock/", i))
 		}
+		defer closeAll(clients)
 		go h.members[0].stop()
 		time.Sleep(300 * time.Millisecond)
 		ctx, cancel := context.WithTimeout(t.Context(), 250*time.Millisecond)
 		defer cancel()
-		if _, err := c.TryAcquire(ctx, "late"); err != nil {
+		if _, err := clients[len(clients)-1].TryAcquire(ctx, "late"); err != nil {
 			t.Errorf("TryAcquire through the stopping member: %v", err)
 		}
 		time.Sleep(5 * time.Second)
