@@ -146,6 +146,8 @@ func interceptFileCalls() (uintptr, error) {
 	if errno != 0 {
 		return 0, errno
 	}
+	// Wake serve on the caller's CPU, which is cheaper. Linux before 6.6 rejects the flag.
+	_ = unix.IoctlSetInt(int(listener), unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
 	return listener, nil
 }
 
