@@ -47,13 +47,11 @@ func verify(key, value []byte) error {
 }
 
 // scan calls fn for each key-value pair of a bucket, starting at from, until fn returns false or an
-// error. It verifies each pair first, because a damaged key could otherwise end the scan early. It
-// also verifies the pair before from, because a damaged page could make the seek skip entries.
+// error. It verifies each pair first, because a damaged key could otherwise end the scan early.
 func scan(b *bbolt.Bucket, from []byte, fn func(key, value []byte) (more bool, err error)) error {
 	c := b.Cursor()
-	c.Seek(from)
-	if key, value := c.Prev(); key != nil && (verify(key, value) != nil || bytes.Compare(key, from) >= 0) {
-		return fmt.Errorf("%w: wrong checksum or order", errDamaged)
+	if err := verifySeek(c, from); err != nil {
+		return err
 	}
 	for key, value := c.Seek(from); key != nil; key, value = c.Next() {
 		if verify(key, value) != nil || bytes.Compare(key, from) < 0 {
@@ -62,6 +60,15 @@ func scan(b *bbolt.Bucket, from []byte, fn func(key, value []byte) (more bool, e
 		if more, err := fn(key, value); !more || err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// verifySeek verifies the pair before from, because a damaged page could make a seek skip entries.
+func verifySeek(c *bbolt.Cursor, from []byte) error {
+	c.Seek(from)
+	if key, value := c.Prev(); key != nil && (verify(key, value) != nil || bytes.Compare(key, from) >= 0) {
+		return fmt.Errorf("%w: wrong checksum or order", errDamaged)
 	}
 	return nil
 }

@@ -93,9 +93,9 @@ func splitOpenKey(key []byte) (name string, id acquisitionID) {
 	return string(splitKey(key, new(uint64), (*uint64)(&id.lease), (*uint64)(&id.request))), id
 }
 
-// code encodes or decodes the fields that are not in the position. The duration comes first, so
-// that a scan can read it without decoding the rest.
-func (e *Entry) code(c *coder) {
+// codeHead encodes or decodes the fields that a Span needs. The duration comes first, so that a
+// search can read it without decoding the rest.
+func (e *Entry) codeHead(c *coder) {
 	c.offset(&e.End, e.Start)
 	c.offset(&e.Granted, e.Start)
 	e.Holder.code(c)
@@ -105,6 +105,11 @@ func (e *Entry) code(c *coder) {
 	number(c, &e.Cause)
 	number(c, &e.Counted)
 	c.flags(&e.Queued, &e.EndUnknown)
+}
+
+// code encodes or decodes the fields that are not in the position.
+func (e *Entry) code(c *coder) {
+	e.codeHead(c)
 	c.text(&e.By, &e.ByPrincipal, &e.Reason)
 	list(c, &e.WaitedFor, (*Holder).code)
 	if !c.hasMore() {

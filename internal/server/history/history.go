@@ -1,7 +1,7 @@
 // Package history records who held and waited for each lock, and when it was closed, in one bbolt
 // file per member. It derives everything from the state machine's events, on its own goroutine:
 //
-//	Store.Apply -> queue -> recorder -> window -> file <- Query, Events
+//	Store.Apply -> queue -> recorder -> window -> file <- Query, Scanner, Events
 //
 // The history is not part of the replicated state, where it would grow every snapshot and backup
 // and tie grants to a second write. The cost is that members' histories can differ, and that a new

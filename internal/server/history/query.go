@@ -80,6 +80,11 @@ func (e *RangeError) Error() string {
 	return fmt.Sprintf("the lock history starts at %s; ask for a later time", since)
 }
 
+// isOutdated reports whether the file lacks events up to a revision, so that its open entries may have ended.
+func (h *History) isOutdated(t *txn, revision uint64) bool {
+	return t.InGap || t.Revision < revision || t.Identity != h.cfg.Identity
+}
+
 // Query returns a page of entries. The page either reflects every event that was applied before the
 // call or reports a gap. Errors: *RangeError, ErrUnreadable, ctx's.
 func (h *History) Query(ctx context.Context, q Query) (Page, error) {
@@ -105,7 +110,7 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 		} else { // a failure outlasts its segment
 			q.Since = max(q.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
 		}
-		s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: t.InGap || t.Revision < revision || t.Identity != h.cfg.Identity}
+		s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: h.isOutdated(t, revision)}
 		if s.behind {
 			t.Gaps = append(t.Gaps, Period{From: max(t.Stamp, page.Since), To: forever})
 		}
