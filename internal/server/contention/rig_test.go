@@ -1,0 +1,91 @@
+package contention
+
+import (
+	"context"
+	"math"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jonboulle/clockwork"
+	"go.uber.org/goleak"
+	"go.uber.org/zap"
+
+	"github.com/distlock/distlock/internal/server/history"
+	"github.com/distlock/distlock/internal/test/kit/tune"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+func TestMain(m *testing.M) {
+	tune.SkipSyncs()
+	goleak.VerifyTestMain(m)
+}
+
+func startHistory(t testing.TB, maxAge time.Duration) *history.History {
+	h := history.New()
+	h.Start(history.Config{
+		Path: filepath.Join(t.TempDir(), "history.db"), MaxAge: maxAge, MaxBytes: 1 << 40,
+		Clock: clockwork.NewRealClock(), Logger: zap.NewNop(), DiskSpace: func() (free, size uint64) { return 0, 0 },
+	}, func() { t.Error("the history has stopped recording") })
+	t.Cleanup(func() { h.Close(context.Background()) })
+	return h
+}
+
+// rig is a state machine with its history, in a synctest bubble.
+type rig struct {
+	*testing.T
+	*Profiler
+	machine     *machine.Machine
+	lastRequest machine.RequestID
+	inGap       bool
+}
+
+// rigMaxAge makes the history start a new segment every ten seconds.
+const rigMaxAge = 320 * time.Second
+
+func withRig(t *testing.T, test func(*rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, Profiler: New(startHistory(t, rigMaxAge), clockwork.NewRealClock()), machine: machine.New(0)}
+		synctest.Wait()
+		test(r)
+	})
+}
+
+func now() int64 { return time.Now().UnixNano() }
+
+func (r *rig) apply(commands ...machine.Command) {
+	events := r.machine.Apply(machine.Batch{Stamp: now(), Commands: commands}).Events
+	if len(events) > 0 && !r.inGap {
+		r.history.Applied(events)
+	}
+}
+
+func (r *rig) endGap() {
+	r.inGap = false
+	r.history.Restored(r.machine.Copy())
+	synctest.Wait()
+}
+
+// request holds or waits for locks until end is called.
+func (r *rig) request(mode machine.Mode, owner string, names ...string) (end func()) {
+	r.lastRequest++
+	id := r.lastRequest
+	r.apply(&machine.Acquire{Request: id, Names: names, Mode: mode, Wait: true, TTL: machine.Duration(time.Hour), Owner: owner})
+	return func() { r.apply(&machine.Abandon{Request: id}) }
+}
+
+func (r *rig) acquire(owner string, names ...string) (end func()) {
+	return r.request(machine.Exclusive, owner, names...)
+}
+
+func everything() Request { return Request{Query: Query{Until: math.MaxInt64, Limit: 100}} }
+
+func (r *rig) profile(request Request) *Profile {
+	r.Helper()
+	result, err := r.Profile(r.Context(), request)
+	if err != nil {
+		r.Fatal(err)
+	}
+	return result.Profile
+}

@@ -1,0 +1,249 @@
+package contention
+
+import (
+	"cmp"
+	"container/heap"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock/internal/server/history"
+)
+
+// sweep replays one lock's entries in the order of time, and charges each moment of waiting to the
+// holders of that moment in equal parts. It keeps running sums, and a party gets their growth
+// during its own time. The cost of an entry therefore hardly depends on the length of the queue.
+type sweep struct {
+	since, until int64
+	incomplete   []history.Period // the times in which holds may be missing, by start
+	requests     *requests
+
+	lock    tally
+	parties parties
+	lockState
+}
+
+type lockState struct {
+	now    int64
+	inRole [roles]int
+
+	perHolder float64 // the seconds charged to a holder that has held since the period began
+	busy      int64   // how long the lock was held or closed
+	exclusive int64   // the part of busy in which it admitted no shared hold
+}
+
+type role uint8
+
+const (
+	gone role = iota
+	waiter
+	ignoredWaiter // began before the period, or counts on another lock
+	exclusiveHolder
+	sharedHolder
+	countedHolds
+	closedPeriod
+	roles
+)
+
+// party is an entry that has started and not yet ended.
+type party struct {
+	changesAt, end int64
+	role, nextRole role
+	isShared       bool
+	owner          string
+	request        requestKey
+	blockedBefore  int64   // sweep.blocked at the start of its wait
+	chargedBefore  float64 // sweep.perHolder at the start of its hold
+}
+
+func newSweep(c history.Coverage, r *requests) *sweep {
+	incomplete := slices.Concat(c.Gaps, c.Counted)
+	slices.SortFunc(incomplete, func(a, b history.Period) int { return cmp.Compare(a.From, b.From) })
+	return &sweep{since: c.Since, until: c.Until, incomplete: incomplete, requests: r}
+}
+
+func (s *sweep) start(name string) {
+	s.lock.reset(name, false)
+	s.lockState = lockState{now: s.since}
+}
+
+// finish returns the lock's figures, which are valid until the next start.
+func (s *sweep) finish() *tally {
+	s.advance(s.until)
+	return &s.lock
+}
+
+// add adds the lock's next entry.
+func (s *sweep) add(span *history.Span) {
+	s.advance(span.Start)
+	end := min(span.End, s.until)
+	p := &party{changesAt: end, end: end, isShared: span.Shared, role: finalRole(span)}
+	p.owner = cmp.Or(withoutProcessID(span.Owner), span.Principal)
+	if span.Queued {
+		s.addWait(p, span)
+	}
+	s.lock.Holds += span.Counted
+	s.lock.CountedHolds += span.Counted
+	p.chargedBefore = s.perHolder
+	s.inRole[p.role]++
+	heap.Push(&s.parties, p)
+}
+
+// finalRole returns the role that an entry has after its wait, if any.
+func finalRole(span *history.Span) role {
+	switch {
+	case span.Closed:
+		return closedPeriod
+	case span.Counted > 0:
+		return countedHolds
+	case span.Token == 0:
+		return gone
+	case span.Shared:
+		return sharedHolder
+	}
+	return exclusiveHolder
+}
+
+func (s *sweep) addWait(p *party, span *history.Span) {
+	waitEnd := span.End
+	if span.Token != 0 {
+		waitEnd = span.Granted
+	}
+	p.role, p.nextRole = ignoredWaiter, p.role
+	p.changesAt = min(waitEnd, s.until)
+	counts, key := s.requests.add(span)
+	p.request, p.blockedBefore = key, s.blocked(p)
+	isOpen := waitEnd > s.until
+	if !counts {
+		return
+	}
+	if span.Start < s.since {
+		if isOpen {
+			s.lock.OlderWaits++
+		}
+		return
+	}
+	p.role = waiter
+	s.lock.Waits++
+	if isOpen {
+		s.lock.StillWaiting++
+	} else if span.Token == 0 && !span.EndUnknown {
+		s.lock.GaveUp++
+	}
+}
+
+// blocked measures how long the lock has blocked a request of p's mode. Shared holds block a shared
+// request only if the lock is full or has a queue, so they weigh half.
+func (s *sweep) blocked(p *party) int64 {
+	if p.isShared {
+		return s.busy + s.exclusive
+	}
+	return s.busy
+}
+
+// advance processes the grants and ends up to a time.
+func (s *sweep) advance(to int64) {
+	for len(s.parties) > 0 && s.parties[0].changesAt <= to {
+		p := s.parties[0]
+		s.elapse(p.changesAt)
+		s.endRole(p)
+		if p.nextRole == gone {
+			heap.Pop(&s.parties)
+			continue
+		}
+		*p = party{changesAt: p.end, role: p.nextRole, owner: p.owner, chargedBefore: s.perHolder}
+		s.inRole[p.role]++
+		heap.Fix(&s.parties, 0)
+	}
+	s.elapse(to)
+}
+
+func (s *sweep) endRole(p *party) {
+	s.inRole[p.role]--
+	if p.role == exclusiveHolder || p.role == sharedHolder {
+		s.lock.charge(p.owner, s.perHolder-p.chargedBefore)
+	}
+	if p.request != 0 {
+		s.requests.offer(p.request, s.lock.Name, s.blocked(p)-p.blockedBefore)
+	}
+}
+
+// elapse accounts for a time in which no party changes its role.
+func (s *sweep) elapse(to int64) {
+	from := s.now
+	if to <= from {
+		return
+	}
+	s.now = to
+	isExclusive := s.inRole[exclusiveHolder]+s.inRole[closedPeriod] > 0
+	if isExclusive {
+		s.exclusive += to - from
+	}
+	if isExclusive || s.inRole[sharedHolder]+s.inRole[countedHolds] > 0 {
+		s.busy += to - from
+	}
+	if s.inRole[waiter] == 0 {
+		return
+	}
+	waited := s.waitedIn(to - from)
+	s.lock.Waited += waited
+	s.addToSteps(from, to)
+	switch holders := s.inRole[exclusiveHolder] + s.inRole[sharedHolder]; {
+	case holders > 0:
+		s.perHolder += waited / float64(holders)
+	case s.inRole[countedHolds] > 0:
+		s.lock.UnknownHolder += waited
+	default:
+		unknown := s.incompleteTime(from, to)
+		s.lock.UnknownHolder += s.waitedIn(unknown)
+		s.lock.NoHolder += s.waitedIn(to - from - unknown)
+	}
+}
+
+// waitedIn returns the seconds that the current waiters spend together in so many nanoseconds.
+func (s *sweep) waitedIn(elapsed int64) float64 {
+	return float64(s.inRole[waiter]) * time.Duration(elapsed).Seconds()
+}
+
+func (s *sweep) addToSteps(from, to int64) {
+	width := (s.until - s.since + Steps - 1) / Steps
+	for step := (from - s.since) / width; from < to; step++ {
+		end := min(to, s.since+(step+1)*width)
+		s.lock.ByStep[step] += s.waitedIn(end - from)
+		from = end
+	}
+}
+
+func (s *sweep) incompleteTime(from, to int64) (sum int64) {
+	for _, p := range s.incomplete {
+		if start, end := max(from, p.From), min(to, p.To); start < end {
+			sum += end - start
+			from = end // the periods may overlap
+		}
+	}
+	return sum
+}
+
+// withoutProcessID returns "host" for "host:4711", which is the form of the clients' default owner.
+func withoutProcessID(owner string) string {
+	rest := strings.TrimRight(owner, "0123456789")
+	host, hasColon := strings.CutSuffix(rest, ":")
+	if hasColon && host != "" && rest != owner {
+		return host
+	}
+	return owner
+}
+
+// parties is a heap. The first party is the next to change its role.
+type parties []*party
+
+func (h *parties) Len() int           { return len(*h) }
+func (h *parties) Less(i, j int) bool { return (*h)[i].changesAt < (*h)[j].changesAt }
+func (h *parties) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+func (h *parties) Push(p any)         { *h = append(*h, p.(*party)) }
+
+func (h *parties) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
+}
