@@ -38,6 +38,7 @@ const (
 	LockService_Recall_FullMethodName       = "/distlock.v1.LockService/Recall"
 	LockService_Watch_FullMethodName        = "/distlock.v1.LockService/Watch"
 	LockService_History_FullMethodName      = "/distlock.v1.LockService/History"
+	LockService_Contention_FullMethodName   = "/distlock.v1.LockService/Contention"
 	LockService_Expectations_FullMethodName = "/distlock.v1.LockService/Expectations"
 )
 
@@ -84,6 +85,9 @@ type LockServiceClient interface {
 	// OUT_OF_RANGE if the history does not reach the requested time, and with NO_HISTORY
 	// if the responding member has none.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// Contention sums the history's waits by the next part of the lock name, and charges them
+	// to the holders. It omits locks that the caller may not read, and fails like History.
+	Contention(ctx context.Context, in *ContentionRequest, opts ...grpc.CallOption) (*ContentionResponse, error)
 	// Expectations returns the leader's verdict on each of the operator's expectations, and on
 	// what is wrong by any definition. It omits locks that the caller may not read.
 	Expectations(ctx context.Context, in *ExpectationsRequest, opts ...grpc.CallOption) (*ExpectationsResponse, error)
@@ -226,6 +230,16 @@ func (c *lockServiceClient) History(ctx context.Context, in *HistoryRequest, opt
 	return out, nil
 }
 
+func (c *lockServiceClient) Contention(ctx context.Context, in *ContentionRequest, opts ...grpc.CallOption) (*ContentionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ContentionResponse)
+	err := c.cc.Invoke(ctx, LockService_Contention_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *lockServiceClient) Expectations(ctx context.Context, in *ExpectationsRequest, opts ...grpc.CallOption) (*ExpectationsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ExpectationsResponse)
@@ -279,6 +293,9 @@ type LockServiceServer interface {
 	// OUT_OF_RANGE if the history does not reach the requested time, and with NO_HISTORY
 	// if the responding member has none.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// Contention sums the history's waits by the next part of the lock name, and charges them
+	// to the holders. It omits locks that the caller may not read, and fails like History.
+	Contention(context.Context, *ContentionRequest) (*ContentionResponse, error)
 	// Expectations returns the leader's verdict on each of the operator's expectations, and on
 	// what is wrong by any definition. It omits locks that the caller may not read.
 	Expectations(context.Context, *ExpectationsRequest) (*ExpectationsResponse, error)
@@ -327,6 +344,9 @@ func (UnimplementedLockServiceServer) Watch(*WatchRequest, grpc.ServerStreamingS
 }
 func (UnimplementedLockServiceServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedLockServiceServer) Contention(context.Context, *ContentionRequest) (*ContentionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Contention not implemented")
 }
 func (UnimplementedLockServiceServer) Expectations(context.Context, *ExpectationsRequest) (*ExpectationsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Expectations not implemented")
@@ -561,6 +581,24 @@ func _LockService_History_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LockService_Contention_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ContentionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LockServiceServer).Contention(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LockService_Contention_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LockServiceServer).Contention(ctx, req.(*ContentionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _LockService_Expectations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ExpectationsRequest)
 	if err := dec(in); err != nil {
@@ -629,6 +667,10 @@ var LockService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _LockService_History_Handler,
+		},
+		{
+			MethodName: "Contention",
+			Handler:    _LockService_Contention_Handler,
 		},
 		{
 			MethodName: "Expectations",

@@ -20,6 +20,7 @@ END_CAUSE_UNDECLARED: EndCause
 END_CAUSE_UNSPECIFIED: EndCause
 HISTORY_FILTER_FAILED: HistoryFilter
 HISTORY_FILTER_LATEST: HistoryFilter
+HISTORY_FILTER_LOCKS: HistoryFilter
 HISTORY_FILTER_UNSPECIFIED: HistoryFilter
 MODE_EXCLUSIVE: Mode
 MODE_SHARED: Mode
@@ -245,6 +246,92 @@ class Consumer(_message.Message):
     principal: str
     used: int
     def __init__(self, of: _Optional[str] = ..., used: _Optional[int] = ..., principal: _Optional[str] = ..., owner: _Optional[str] = ..., owner_is_prefix: bool = ..., address: _Optional[str] = ...) -> None: ...
+
+class ContentionRequest(_message.Message):
+    __slots__ = ["consistency", "continue_token", "limit", "prefix", "progress", "since", "until"]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    CONTINUE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    consistency: Consistency
+    continue_token: str
+    limit: int
+    prefix: str
+    progress: bool
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., progress: bool = ..., continue_token: _Optional[str] = ...) -> None: ...
+
+class ContentionResponse(_message.Message):
+    __slots__ = ["continue_token", "entries_read", "gaps", "history_since", "node_id", "refusals", "row_count", "rows", "shortened", "since", "total", "until"]
+    CONTINUE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_READ_FIELD_NUMBER: _ClassVar[int]
+    GAPS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_SINCE_FIELD_NUMBER: _ClassVar[int]
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    REFUSALS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    ROW_COUNT_FIELD_NUMBER: _ClassVar[int]
+    SHORTENED_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    continue_token: str
+    entries_read: int
+    gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
+    history_since: _timestamp_pb2.Timestamp
+    node_id: str
+    refusals: _containers.RepeatedCompositeFieldContainer[Refusals]
+    row_count: int
+    rows: _containers.RepeatedCompositeFieldContainer[ContentionRow]
+    shortened: bool
+    since: _timestamp_pb2.Timestamp
+    total: ContentionRow
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, rows: _Optional[_Iterable[_Union[ContentionRow, _Mapping]]] = ..., row_count: _Optional[int] = ..., total: _Optional[_Union[ContentionRow, _Mapping]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., history_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., shortened: bool = ..., node_id: _Optional[str] = ..., refusals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., continue_token: _Optional[str] = ..., entries_read: _Optional[int] = ...) -> None: ...
+
+class ContentionRow(_message.Message):
+    __slots__ = ["counted_holds", "gave_up", "holders", "holds", "is_prefix", "locks", "name", "no_holder", "older_waits", "still_waiting", "unknown_holder", "waited", "waited_by_step", "waits"]
+    COUNTED_HOLDS_FIELD_NUMBER: _ClassVar[int]
+    GAVE_UP_FIELD_NUMBER: _ClassVar[int]
+    HOLDERS_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_FIELD_NUMBER: _ClassVar[int]
+    IS_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    LOCKS_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NO_HOLDER_FIELD_NUMBER: _ClassVar[int]
+    OLDER_WAITS_FIELD_NUMBER: _ClassVar[int]
+    STILL_WAITING_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_HOLDER_FIELD_NUMBER: _ClassVar[int]
+    WAITED_BY_STEP_FIELD_NUMBER: _ClassVar[int]
+    WAITED_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    counted_holds: int
+    gave_up: int
+    holders: _containers.RepeatedCompositeFieldContainer[ContentionShare]
+    holds: int
+    is_prefix: bool
+    locks: _containers.RepeatedCompositeFieldContainer[ContentionShare]
+    name: str
+    no_holder: _duration_pb2.Duration
+    older_waits: int
+    still_waiting: int
+    unknown_holder: _duration_pb2.Duration
+    waited: _duration_pb2.Duration
+    waited_by_step: _containers.RepeatedCompositeFieldContainer[_duration_pb2.Duration]
+    waits: int
+    def __init__(self, name: _Optional[str] = ..., is_prefix: bool = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits: _Optional[int] = ..., gave_up: _Optional[int] = ..., still_waiting: _Optional[int] = ..., older_waits: _Optional[int] = ..., holds: _Optional[int] = ..., counted_holds: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., no_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., unknown_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., waited_by_step: _Optional[_Iterable[_Union[_duration_pb2.Duration, _Mapping]]] = ...) -> None: ...
+
+class ContentionShare(_message.Message):
+    __slots__ = ["name", "waited"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    WAITED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    waited: _duration_pb2.Duration
+    def __init__(self, name: _Optional[str] = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Disk(_message.Message):
     __slots__ = ["free_bytes", "sync_median", "sync_p99", "syncs", "total_bytes"]
@@ -601,9 +688,10 @@ class HistoryRecall(_message.Message):
     def __init__(self, at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
-    __slots__ = ["at", "consistency", "filter", "name", "page_size", "page_token", "prefix", "since", "until"]
+    __slots__ = ["at", "consistency", "contains", "filter", "name", "page_size", "page_token", "prefix", "since", "until"]
     AT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    CONTAINS_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
@@ -613,6 +701,7 @@ class HistoryRequest(_message.Message):
     UNTIL_FIELD_NUMBER: _ClassVar[int]
     at: _timestamp_pb2.Timestamp
     consistency: Consistency
+    contains: str
     filter: HistoryFilter
     name: str
     page_size: int
@@ -620,11 +709,12 @@ class HistoryRequest(_message.Message):
     prefix: str
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., contains: _Optional[str] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
-    __slots__ = ["closed_periods", "entries", "filter", "gaps", "next_page_token", "node_id", "shortened", "since"]
+    __slots__ = ["closed_periods", "contains", "entries", "filter", "gaps", "next_page_token", "node_id", "shortened", "since"]
     CLOSED_PERIODS_FIELD_NUMBER: _ClassVar[int]
+    CONTAINS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     GAPS_FIELD_NUMBER: _ClassVar[int]
@@ -633,6 +723,7 @@ class HistoryResponse(_message.Message):
     SHORTENED_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     closed_periods: _containers.RepeatedCompositeFieldContainer[HistoryClosedPeriod]
+    contains: str
     entries: _containers.RepeatedCompositeFieldContainer[HistoryEntry]
     filter: HistoryFilter
     gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
@@ -640,7 +731,7 @@ class HistoryResponse(_message.Message):
     node_id: str
     shortened: bool
     since: _timestamp_pb2.Timestamp
-    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., shortened: bool = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., shortened: bool = ..., contains: _Optional[str] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ["bytes", "gaps", "recording", "shortened", "since"]
