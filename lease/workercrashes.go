@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/internal/division"
-	"github.com/distlock/distlock/internal/featurelevel"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -17,7 +16,7 @@ const restartOverlap = int64(time.Minute)
 func (r *Record) countWorkerCrash(m *machine.Machine, e *Event) {
 	hasFailed := e.Outcome != nil && !e.Outcome.Succeeded
 	isCrash := hasFailed || e.Cause == machine.EndExpired
-	if !isCrash || m.Level() < featurelevel.WorkerCrashes || !strings.HasSuffix(r.Name, division.WorkersInfix) || !isMembership(e) {
+	if !isCrash || m.Level() < machine.LevelWorkerCrashes || !strings.HasSuffix(r.Name, division.WorkersInfix) || !isMembership(e) {
 		return
 	}
 	previous := r.Crashes[0]
