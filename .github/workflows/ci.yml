@@ -75,7 +75,7 @@ jobs:
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v3
-      - run: .ci/install buildah haproxy iproute2 lintian man-db nginx-light qemu-user-static rpm spin systemd
+      - run: .ci/install buildah dbus gunicorn haproxy iproute2 lintian man-db nginx-light qemu-user-static rpm spin systemd systemd-container
       - run: make integration
 
   kubernetes:
