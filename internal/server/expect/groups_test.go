@@ -48,21 +48,24 @@ func (s *site) join(ttl time.Duration) *machine.Hold {
 	return s.request(machine.Exclusive, ttl, 0, tenants.MemberLock(uint64(next.Lease)+1, division.NewList(nil)))
 }
 
+// pass lets virtual time pass.
+func (*site) pass(d time.Duration) { time.Sleep(d) }
+
 func TestGroupWhoseWorkersKeepCrashing(t *testing.T) {
 	failure := &machine.WorkOutcome{Detail: "OSError"}
 	restart := func(s *site, times int, outcome *machine.WorkOutcome) {
 		for range times {
 			worker := s.join(time.Hour)
-			time.Sleep(5 * time.Second)
+			s.pass(5 * time.Second)
 			s.release(worker, outcome)
 		}
 	}
 	kill := func(s *site, times int, every time.Duration) { // each lease expires 30 s after its successor has joined
 		for range times {
 			s.join(every + 30*time.Second)
-			time.Sleep(every)
+			s.pass(every)
 		}
-		time.Sleep(31 * time.Second)
+		s.pass(31 * time.Second)
 	}
 	stopTen := func(s *site, outcome *machine.WorkOutcome) {
 		var workers []*machine.Hold
@@ -70,7 +73,7 @@ func TestGroupWhoseWorkersKeepCrashing(t *testing.T) {
 			workers = append(workers, s.join(time.Hour))
 		}
 		for _, worker := range workers {
-			time.Sleep(2 * time.Minute)
+			s.pass(2 * time.Minute)
 			s.release(worker, outcome)
 		}
 	}
