@@ -48,65 +48,63 @@ func (s *site) join(ttl time.Duration) *machine.Hold {
 	return s.request(machine.Exclusive, ttl, 0, tenants.MemberLock(uint64(next.Lease)+1, division.NewList(nil)))
 }
 
-// pass lets virtual time pass.
-func (*site) pass(d time.Duration) { time.Sleep(d) }
+func (s *site) restartWorker(times int, outcome *machine.WorkOutcome) {
+	for range times {
+		worker := s.join(time.Hour)
+		time.Sleep(5 * time.Second)
+		s.release(worker, outcome)
+	}
+}
+
+// killWorkers lets each lease expire 30 s after its successor has joined.
+func (s *site) killWorkers(times int, every time.Duration) {
+	for range times {
+		s.join(every + 30*time.Second)
+		time.Sleep(every)
+	}
+	time.Sleep(31 * time.Second)
+}
+
+func (s *site) stopTenWorkers(outcome *machine.WorkOutcome) {
+	var workers []*machine.Hold
+	for range 10 {
+		workers = append(workers, s.join(time.Hour))
+	}
+	for _, worker := range workers {
+		time.Sleep(2 * time.Minute)
+		s.release(worker, outcome)
+	}
+}
+
+func playGroupStory(t *testing.T, name, wantCause string, story func(*site)) {
+	t.Run(name, func(t *testing.T) {
+		withSite(t, "- {group: tenants, vacant-at-most: 2m}", func(s *site) {
+			story(s)
+			s.want(wantCause, "")
+			s.join(duration.Day)
+			s.want(wantCause, "")
+			time.Sleep(time.Hour)
+			s.want("", "")
+		})
+	})
+}
 
 func TestGroupWhoseWorkersKeepCrashing(t *testing.T) {
 	failure := &machine.WorkOutcome{Detail: "OSError"}
-	restart := func(s *site, times int, outcome *machine.WorkOutcome) {
-		for range times {
-			worker := s.join(time.Hour)
-			s.pass(5 * time.Second)
-			s.release(worker, outcome)
-		}
-	}
-	kill := func(s *site, times int, every time.Duration) { // each lease expires 30 s after its successor has joined
-		for range times {
-			s.join(every + 30*time.Second)
-			s.pass(every)
-		}
-		s.pass(31 * time.Second)
-	}
-	stopTen := func(s *site, outcome *machine.WorkOutcome) {
-		var workers []*machine.Hold
-		for range 10 {
-			workers = append(workers, s.join(time.Hour))
-		}
-		for _, worker := range workers {
-			s.pass(2 * time.Minute)
-			s.release(worker, outcome)
-		}
-	}
-	for name, test := range map[string]struct {
-		story func(*site)
-		cause string
-	}{
-		"three failures":     {func(s *site) { restart(s, 3, failure) }, CauseCrashing},
-		"killed quickly":     {func(s *site) { kill(s, 20, 5*time.Second) }, CauseCrashing},
-		"killed slowly":      {func(s *site) { kill(s, 3, 20*time.Minute) }, CauseCrashing},
-		"killed rarely":      {func(s *site) { kill(s, 5, 31*time.Minute) }, ""},
-		"two failures":       {func(s *site) { restart(s, 2, failure) }, ""},
-		"quick deploys":      {func(s *site) { restart(s, 10, nil) }, ""},
-		"scale-down":         {func(s *site) { stopTen(s, nil) }, ""},
-		"one unclean deploy": {func(s *site) { stopTen(s, failure) }, ""},
-		"one outage":         {func(s *site) { kill(s, 10, time.Second) }, ""},
-		"beside a steady worker": {func(s *site) {
-			s.join(duration.Day)
-			restart(s, 5, failure)
-			kill(s, 5, time.Minute)
-		}, ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withSite(t, "- {group: tenants, vacant-at-most: 2m}", func(s *site) {
-				test.story(s)
-				s.want(test.cause, "")
-				s.join(duration.Day)
-				s.want(test.cause, "")
-				time.Sleep(time.Hour)
-				s.want("", "")
-			})
-		})
-	}
+	playGroupStory(t, "three failures", CauseCrashing, func(s *site) { s.restartWorker(3, failure) })
+	playGroupStory(t, "killed quickly", CauseCrashing, func(s *site) { s.killWorkers(20, 5*time.Second) })
+	playGroupStory(t, "killed slowly", CauseCrashing, func(s *site) { s.killWorkers(3, 20*time.Minute) })
+	playGroupStory(t, "killed rarely", "", func(s *site) { s.killWorkers(5, 31*time.Minute) })
+	playGroupStory(t, "two failures", "", func(s *site) { s.restartWorker(2, failure) })
+	playGroupStory(t, "quick deploys", "", func(s *site) { s.restartWorker(10, nil) })
+	playGroupStory(t, "scale-down", "", func(s *site) { s.stopTenWorkers(nil) })
+	playGroupStory(t, "one unclean deploy", "", func(s *site) { s.stopTenWorkers(failure) })
+	playGroupStory(t, "one outage", "", func(s *site) { s.killWorkers(10, time.Second) })
+	playGroupStory(t, "beside a steady worker", "", func(s *site) {
+		s.join(duration.Day)
+		s.restartWorker(5, failure)
+		s.killWorkers(5, time.Minute)
+	})
 }
 
 func TestItemsAreJudgedWithAndWithoutAnEntry(t *testing.T) {
