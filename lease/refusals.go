@@ -18,6 +18,7 @@ import (
 // leader keeps the counts in memory, and drops them when it steps down or runs out of room.
 type Refusals struct {
 	Count      uint64
+	TimedOut   uint64    // the part of Count that had queued
 	Since      time.Time // of the first one
 	LastMinute uint64    // an estimate
 	LastAt     time.Time
@@ -59,6 +60,9 @@ func (c *refusalCount) add(request RefusedRequest, now time.Time) {
 	}
 	c.advance(now)
 	c.Count++
+	if request.Reason == ReasonWaitTimeout {
+		c.TimedOut++
+	}
 	c.current++
 	c.LastAt, c.Last = now, request
 }

@@ -88,7 +88,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	if c.overLimit {
 		return nil, c.vouchForRefusal(s.rejectOverLimit(c))
 	}
-	if acquire, _ := req.(*pb.AcquireRequest); !c.conn.peer && acquire.GetWait() == nil && !acquire.GetWaitForever() {
+	if !c.conn.peer && !isSlowByDesign(req) {
 		began := time.Now()
 		defer func() { s.cfg.Observer.Answered(info.FullMethod, time.Since(began), 1) }()
 	}
@@ -100,6 +100,17 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 		return nil, c.vouchForRefusal(s.reject(err))
 	}
 	return c.prepare(resp)
+}
+
+// isSlowByDesign reports whether a call's duration says nothing about the server's health.
+func isSlowByDesign(req any) bool {
+	switch r := req.(type) {
+	case *pb.AcquireRequest:
+		return r.GetWait() != nil || r.GetWaitForever()
+	case *pb.ContentionRequest:
+		return true
+	}
+	return false
 }
 
 func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -149,6 +160,8 @@ func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 		return c.Reserve(ctx, limits.Reads, 8*maxPageBytes)
 	case *pb.ListRequest, *pb.ListLeasesRequest, *pb.HistoryRequest, *pb.ExplainRequest, *pb.ExpectationsRequest:
 		return c.Reserve(ctx, limits.Reads, maxPageBytes)
+	case *pb.ContentionRequest:
+		return c.Reserve(ctx, limits.Reads, contentionBytes(r))
 	case *pb.GetRequest, *pb.GetLeaseRequest:
 		return c.Reserve(ctx, limits.Reads, messageBytes)
 	case *pb.KeepAliveRequest:

@@ -203,7 +203,7 @@ func repeatable(req any) bool {
 	case *pb.RecallRequest:
 		return r.GetToken() != 0 // otherwise it could hit the next holder
 	case *pb.SetMetadataRequest, *pb.AbandonRequest, *pb.GetRequest, *pb.ListRequest, *pb.HistoryRequest, *pb.CheckTokenRequest, *pb.KeepAliveRequest,
-		*pb.ExplainRequest, *pb.ExpectationsRequest,
+		*pb.ExplainRequest, *pb.ExpectationsRequest, *pb.ContentionRequest,
 		*pb.GetLeaseRequest, *pb.ListLeasesRequest, *pb.AddMemberRequest, *pb.PromoteMemberRequest, *pb.RemoveMemberRequest:
 		return true
 	}

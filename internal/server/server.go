@@ -28,6 +28,7 @@ import (
 	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/internal/server/bound"
 	"github.com/distlock/distlock/internal/server/capacity"
+	"github.com/distlock/distlock/internal/server/contention"
 	"github.com/distlock/distlock/internal/server/expect"
 	"github.com/distlock/distlock/internal/server/history"
 	"github.com/distlock/distlock/internal/server/metrics"
@@ -232,6 +233,9 @@ func (s *Server) open() (err error) {
 	}
 	s.startHistory()
 	config.Manager, config.History = s.manager, s.history
+	if s.history != nil {
+		config.Profiler = contention.New(s.history, s.cfg.Clock)
+	}
 	if s.replica != nil {
 		config.Cluster, config.Alone = s.replica, !s.isMember()
 		config.Leaderless = max(time.Second, s.cfg.ElectionTimeout)

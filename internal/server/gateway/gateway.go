@@ -88,6 +88,7 @@ type api struct {
 	max       int64              // maximum request size in bytes
 	bodies    *bufferLimiter     // for large request bodies
 	responses *bufferLimiter     // for read responses, until they are known to be small
+	profiles  *bufferLimiter     // for the responses of Contention
 	sockets   AdmitSocket
 	backlogs  backlogs
 	clock     clockwork.Clock
@@ -103,7 +104,7 @@ type AdmitSocket func(net.Conn) (leave func())
 func New(max int, clock clockwork.Clock, over func() error, sockets AdmitSocket) http.Handler {
 	a := &api{
 		over: over, methods: make(map[string]*method), max: int64(max), bodies: newBufferLimiter(), responses: newBufferLimiter(),
-		sockets: sockets, clock: clock,
+		profiles: newBufferLimiter(), sockets: sockets, clock: clock,
 	}
 	for _, m := range methods() {
 		a.methods[m.path] = m
@@ -178,9 +179,9 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 	if err := a.over(); err != nil {
 		return err
 	}
-	leave := func() {}
+	responses, leave := a.limiterFor(req), func() {}
 	if m.verb == http.MethodGet {
-		if leave, err = a.responses.enter(ctx); err != nil {
+		if leave, err = responses.enter(ctx); err != nil {
 			return err
 		}
 		defer leave()
@@ -198,8 +199,16 @@ func (a *api) call(w http.ResponseWriter, r *http.Request, m *method) error {
 		leave()
 	}
 	writeHeader(w, http.StatusOK, body)
-	a.responses.write(w, body)
+	responses.write(w, body)
 	return nil
+}
+
+// limiterFor returns the limiter for a call's response. Slow profiles must not use up the slots of other reads.
+func (a *api) limiterFor(req proto.Message) *bufferLimiter {
+	if _, ok := req.(*pb.ContentionRequest); ok {
+		return a.profiles
+	}
+	return a.responses
 }
 
 // isLongLived reports whether a call can occupy its connection for as long as the client chooses.

@@ -61,7 +61,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 // TestEveryCallHasAPath checks that every method except Multiplex has a path, and that exactly the
 // read-only methods use GET.
 func TestEveryCallHasAPath(t *testing.T) {
-	reads := []string{"Get", "Explain", "Expectations", "History", "List", "CheckToken", "Watch", "Status", "Health", "WhoAmI", "Backup"}
+	reads := []string{"Get", "Explain", "Expectations", "History", "Contention", "List", "CheckToken", "Watch", "Status", "Health", "WhoAmI", "Backup"}
 	services := pb.File_distlock_v1_distlock_proto.Services()
 	want := 0
 	for i := range services.Len() {
