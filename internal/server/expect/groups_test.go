@@ -48,7 +48,7 @@ func (s *site) join(ttl time.Duration) *machine.Hold {
 	return s.request(machine.Exclusive, ttl, 0, tenants.MemberLock(uint64(next.Lease)+1, division.NewList(nil)))
 }
 
-func (s *site) restartWorker(times int, outcome *machine.WorkOutcome) {
+func restartWorker(s *site, times int, outcome *machine.WorkOutcome) {
 	for range times {
 		worker := s.join(time.Hour)
 		time.Sleep(5 * time.Second)
@@ -57,7 +57,7 @@ func (s *site) restartWorker(times int, outcome *machine.WorkOutcome) {
 }
 
 // killWorkers lets each lease expire 30 s after its successor has joined.
-func (s *site) killWorkers(times int, every time.Duration) {
+func killWorkers(s *site, times int, every time.Duration) {
 	for range times {
 		s.join(every + 30*time.Second)
 		time.Sleep(every)
@@ -65,7 +65,7 @@ func (s *site) killWorkers(times int, every time.Duration) {
 	time.Sleep(31 * time.Second)
 }
 
-func (s *site) stopTenWorkers(outcome *machine.WorkOutcome) {
+func stopTenWorkers(s *site, outcome *machine.WorkOutcome) {
 	var workers []*machine.Hold
 	for range 10 {
 		workers = append(workers, s.join(time.Hour))
@@ -76,35 +76,44 @@ func (s *site) stopTenWorkers(outcome *machine.WorkOutcome) {
 	}
 }
 
-func playGroupStory(t *testing.T, name, wantCause string, story func(*site)) {
-	t.Run(name, func(t *testing.T) {
-		withSite(t, "- {group: tenants, vacant-at-most: 2m}", func(s *site) {
-			story(s)
-			s.want(wantCause, "")
-			s.join(duration.Day)
-			s.want(wantCause, "")
-			time.Sleep(time.Hour)
-			s.want("", "")
-		})
-	})
-}
-
 func TestGroupWhoseWorkersKeepCrashing(t *testing.T) {
 	failure := &machine.WorkOutcome{Detail: "OSError"}
-	playGroupStory(t, "three failures", CauseCrashing, func(s *site) { s.restartWorker(3, failure) })
-	playGroupStory(t, "killed quickly", CauseCrashing, func(s *site) { s.killWorkers(20, 5*time.Second) })
-	playGroupStory(t, "killed slowly", CauseCrashing, func(s *site) { s.killWorkers(3, 20*time.Minute) })
-	playGroupStory(t, "killed rarely", "", func(s *site) { s.killWorkers(5, 31*time.Minute) })
-	playGroupStory(t, "two failures", "", func(s *site) { s.restartWorker(2, failure) })
-	playGroupStory(t, "quick deploys", "", func(s *site) { s.restartWorker(10, nil) })
-	playGroupStory(t, "scale-down", "", func(s *site) { s.stopTenWorkers(nil) })
-	playGroupStory(t, "one unclean deploy", "", func(s *site) { s.stopTenWorkers(failure) })
-	playGroupStory(t, "one outage", "", func(s *site) { s.killWorkers(10, time.Second) })
-	playGroupStory(t, "beside a steady worker", "", func(s *site) {
-		s.join(duration.Day)
-		s.restartWorker(5, failure)
-		s.killWorkers(5, time.Minute)
-	})
+	for name, test := range map[string]struct {
+		restarts, kills           int
+		killEvery                 time.Duration
+		outcome                   *machine.WorkOutcome
+		stopsTen, hasSteadyWorker bool
+		cause                     string
+	}{
+		"three failures":         {restarts: 3, outcome: failure, cause: CauseCrashing},
+		"killed quickly":         {kills: 20, killEvery: 5 * time.Second, cause: CauseCrashing},
+		"killed slowly":          {kills: 3, killEvery: 20 * time.Minute, cause: CauseCrashing},
+		"killed rarely":          {kills: 5, killEvery: 31 * time.Minute},
+		"two failures":           {restarts: 2, outcome: failure},
+		"quick deploys":          {restarts: 10},
+		"scale-down":             {stopsTen: true},
+		"one unclean deploy":     {stopsTen: true, outcome: failure},
+		"one outage":             {kills: 10, killEvery: time.Second},
+		"beside a steady worker": {hasSteadyWorker: true, restarts: 5, outcome: failure, kills: 5, killEvery: time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSite(t, "- {group: tenants, vacant-at-most: 2m}", func(s *site) {
+				if test.hasSteadyWorker {
+					s.join(duration.Day)
+				}
+				if test.stopsTen {
+					stopTenWorkers(s, test.outcome)
+				}
+				restartWorker(s, test.restarts, test.outcome)
+				killWorkers(s, test.kills, test.killEvery)
+				s.want(test.cause, "")
+				s.join(duration.Day)
+				s.want(test.cause, "")
+				time.Sleep(time.Hour)
+				s.want("", "")
+			})
+		})
+	}
 }
 
 func TestItemsAreJudgedWithAndWithoutAnEntry(t *testing.T) {
