@@ -17,7 +17,7 @@ func TestTenantSnippetReadsAnUntidyList(t *testing.T) {
 	s := newSession(t)
 	for name, text := range map[string]string{
 		"common.yaml": "- {lock: report, succeeds-every: 26h} # no final newline",
-		"tenants.txt": "\ufeffada\r\n\r\n# paused\n\t bob \n \n\"cyd\"\r\nzoë",
+		"tenants.txt": "\ufeffada\r\n\r\n# paused\n\t bob \n \n\"cyd\"\r\nshop #2,\r\nzoë",
 	} {
 		if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -34,7 +34,7 @@ func TestTenantSnippetReadsAnUntidyList(t *testing.T) {
 	for _, e := range list {
 		got = append(got, e.Name)
 	}
-	if want := []string{"report", "backup/ada", "backup/bob", "backup/cyd", "backup/zoë"}; err != nil || !slices.Equal(got, want) {
+	if want := []string{"report", "backup/ada", "backup/bob", "backup/cyd", "backup/shop #2", "backup/zoë"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("locks = %q, %v; want %q", got, err, want)
 	}
 }
