@@ -54,7 +54,7 @@ func parseWindow(text string) (w *Window, mistake string) {
 
 // setTimes reads the days and the hours. It returns what is wrong, or "".
 func (w *Window) setTimes(text string) (mistake string) {
-	const wrongShape = "write days, one range of hours for all of them, or both"
+	const wrongShape = "write days, a single range of hours with its start and end, or both"
 	text = strings.Trim(rangeSign.ReplaceAllString(strings.ToLower(text), "-"), ", ")
 	if hours := hoursRange.FindStringSubmatch(text); hours != nil {
 		before, after, _ := strings.Cut(text, hours[0])

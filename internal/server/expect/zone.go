@@ -28,7 +28,7 @@ func loadZone(name string) *time.Location {
 
 // zoneMistake names the part of a rejected window that may be meant as a time zone, or returns "". The text must have no valid zone.
 func zoneMistake(text string) string {
-	const advice = "name the zone by its region, such as America/Los_Angeles"
+	const advice = "name the zone by its region, such as America/New_York or America/Los_Angeles"
 	if offset := utcOffset.FindString(text); offset != "" {
 		return fmt.Sprintf("%.50q is an offset, which cannot follow daylight saving time: %s", strings.TrimSpace(offset), advice)
 	}
