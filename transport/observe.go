@@ -11,7 +11,7 @@ import (
 type Observer interface {
 	// Answered reports the latency, from arrival to response, of n requests. Operations on a stream
 	// count under the equivalent unary method. Unary calls that may wait for a lock, and stream
-	// operations that did wait, are not reported.
+	// operations that did wait, are not reported. Neither is Contention.
 	Answered(method string, took time.Duration, n int)
 	// Operated reports that n operations of one kind completed on a stream.
 	Operated(operation string, n int)
