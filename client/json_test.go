@@ -14,8 +14,8 @@ import (
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
-// pageToken matches the one field that the client omits, because it fetches all pages.
-var pageToken = regexp.MustCompile(`"nextPageToken":"[^"]*",`)
+// pageToken matches the fields that the client omits, because it fetches all pages.
+var pageToken = regexp.MustCompile(`"(nextPage|continue)Token":"[^"]*",`)
 
 // repeatedFilter matches a field that the client only checks against its request.
 var repeatedFilter = regexp.MustCompile(`,"filter":"[a-z]*"`)
@@ -35,6 +35,7 @@ func TestJSONMatchesGateway(t *testing.T) {
 		{&pb.StatusResponse{}, func(m proto.Message) any { return statusOf(m.(*pb.StatusResponse)) }},
 		{&pb.HealthResponse{}, func(m proto.Message) any { return healthOf(m.(*pb.HealthResponse)) }},
 		{&pb.Obstacle{}, func(m proto.Message) any { return obstacle(m.(*pb.Obstacle)) }},
+		{&pb.ContentionResponse{Total: &pb.ContentionRow{}}, func(m proto.Message) any { return contentionOf(m.(*pb.ContentionResponse)) }},
 		{&pb.HistoryResponse{}, func(m proto.Message) any {
 			resp := m.(*pb.HistoryResponse)
 			h := History{Entries: mapSlice(resp.GetEntries(), historyEntry), ClosedPeriods: mapSlice(resp.GetClosedPeriods(), historyClosedPeriod)}

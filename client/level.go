@@ -63,6 +63,7 @@ var requiredLevels = map[string]levelRequirement{
 	"RevokeRequest.reason":         {}, // the revocation matters more than its reason
 	"RevokeRequest.postpone":       {}, // the locks are freed at once
 	"RevokeRequest.resume":         {}, // nothing was postponed
+	"ContentionRequest":            {}, // UNIMPLEMENTED
 	"ExpectationsRequest":          {}, // UNIMPLEMENTED
 	"ExplainRequest":               {}, // UNIMPLEMENTED
 	"HealthRequest":                {}, // UNIMPLEMENTED

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "github.com/distlock/distlock/proto/distlock/v1"
+	"github.com/distlock/distlock/proto/reason"
+)
+
+// ContentionQuery selects the waits for Client.Contention. The zero value selects the last 15 minutes of all locks.
+type ContentionQuery struct {
+	Prefix string
+	Since  time.Time // zero means 15 minutes before Until
+	Until  time.Time // zero means now
+	Limit  int       // the number of rows, at most 100; 0 means 10
+	// OnProgress is called about twice a second during a long query, on the caller's goroutine; may be nil.
+	// The count starts again if the leader changes, or if OnProgress blocks for five seconds.
+	OnProgress func(entriesRead uint64)
+}
+
+// Contention says where the waiting time of a period went.
+type Contention struct {
+	Rows     []ContentionRow // most waiting first
+	RowCount int             // including the rows beyond the limit
+	Total    ContentionRow   // all locks under the prefix
+
+	Since, Until time.Time    // the requested period, without the future and the time before HistorySince
+	HistorySince time.Time    // how far back the history reaches
+	Gaps         []HistoryGap // as in History
+	Shortened    bool         // as in History
+	NodeID       string       // the member that responded
+	// Refusals lists up to three locks that rejected the most requests without queuing them. Such
+	// requests are in no row. Only the leader has these counts, and they can reach beyond the period.
+	Refusals    []Refusals
+	EntriesRead uint64 // the history entries that the server read
+}
+
+// ContentionRow sums the waits for one lock, or for all locks under a prefix, up to the end of the period.
+// A request for several locks counts once, on the lock that blocked it longest. Durations saturate at 292 years.
+type ContentionRow struct {
+	Name     string
+	IsPrefix bool
+	Waited   time.Duration
+
+	Waits        uint64
+	GaveUp       uint64 // the waits that ended without a grant
+	StillWaiting uint64 // the waits that were open at the end of the period
+	OlderWaits   uint64 // began before the period, were open at its end, and are in no other field
+	Holds        uint64 // overlap the period
+	CountedHolds uint64 // the part of Holds whose waits and owners the history lacks
+
+	Holders       []ContentionShare // up to three owners, without process IDs, that held the locks during the most waiting
+	NoHolder      time.Duration     // the part of Waited without a holder, as in a lock-delay
+	UnknownHolder time.Duration     // the part of Waited for which the history may lack the holder
+	Locks         []ContentionShare // up to three locks with the most waiting
+	WaitedByStep  []time.Duration   // Waited, divided among 60 equal parts of the period; empty if it is 0
+}
+
+// ContentionShare is the part of a row's waiting time that belongs to one owner or lock.
+type ContentionShare struct {
+	Name   string
+	Waited time.Duration
+}
+
+// Contention sums the waits that began in a period by the next part of the lock name, and charges
+// them to the holders. It omits locks that the caller may not read. The call timeout starts again
+// whenever the server reports progress, so only ctx limits a long query.
+//
+// Errors include ErrNoHistory, also from a server that predates this method, and ErrOutOfRange if
+// Until is before the start of the history.
+func (c *Client) Contention(ctx context.Context, q ContentionQuery, opts ...ReadOption) (Contention, error) {
+	if q.Limit < 0 || q.Limit > math.MaxInt32 {
+		return Contention{}, invalid("limit", "Limit is out of range; pass 1 to 100, or 0 for the default")
+	}
+	req := &pb.ContentionRequest{Prefix: q.Prefix, Limit: int32(q.Limit), Consistency: consistency(opts), Progress: true}
+	if !q.Since.IsZero() {
+		req.Since = timestamppb.New(q.Since)
+	}
+	if !q.Until.IsZero() {
+		req.Until = timestamppb.New(q.Until)
+	}
+	for {
+		resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.Contention, req)
+		if err != nil && toError(err).Code == codes.Unimplemented {
+			err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to sum waiting times; upgrade it"}
+		}
+		if err != nil {
+			return Contention{}, err
+		}
+		if resp.GetContinueToken() == "" {
+			return contentionOf(resp), nil
+		}
+		req.ContinueToken = resp.GetContinueToken()
+		if q.OnProgress != nil {
+			q.OnProgress(resp.GetEntriesRead())
+		}
+	}
+}
+
+func contentionOf(r *pb.ContentionResponse) Contention {
+	return Contention{
+		Rows: mapSlice(r.GetRows(), contentionRow), RowCount: int(r.GetRowCount()), Total: contentionRow(r.GetTotal()),
+		Since: timeOf(r.GetSince()), Until: timeOf(r.GetUntil()), HistorySince: timeOf(r.GetHistorySince()),
+		Gaps: mapSlice(r.GetGaps(), historyGap), Shortened: r.GetShortened(), NodeID: r.GetNodeId(),
+		Refusals: mapSlice(r.GetRefusals(), refusals), EntriesRead: r.GetEntriesRead(),
+	}
+}
+
+func contentionRow(r *pb.ContentionRow) ContentionRow {
+	return ContentionRow{
+		Name: r.GetName(), IsPrefix: r.GetIsPrefix(), Waited: r.GetWaited().AsDuration(), Waits: r.GetWaits(), GaveUp: r.GetGaveUp(),
+		StillWaiting: r.GetStillWaiting(), OlderWaits: r.GetOlderWaits(), Holds: r.GetHolds(), CountedHolds: r.GetCountedHolds(),
+		Holders: mapSlice(r.GetHolders(), contentionShare), NoHolder: r.GetNoHolder().AsDuration(), UnknownHolder: r.GetUnknownHolder().AsDuration(),
+		Locks: mapSlice(r.GetLocks(), contentionShare), WaitedByStep: mapSlice(r.GetWaitedByStep(), (*durationpb.Duration).AsDuration),
+	}
+}
+
+func contentionShare(s *pb.ContentionShare) ContentionShare {
+	return ContentionShare{Name: s.GetName(), Waited: s.GetWaited().AsDuration()}
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (c Contention) MarshalJSON() ([]byte, error) {
+	return object(
+		listField("rows", c.Rows), field{"rowCount", c.RowCount}, field{"total", c.Total},
+		timeField("since", c.Since), timeField("until", c.Until), timeField("historySince", c.HistorySince),
+		listField("gaps", c.Gaps), field{"shortened", c.Shortened}, field{"nodeId", c.NodeID},
+		listField("refusals", c.Refusals), field{"entriesRead", c.EntriesRead},
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (r ContentionRow) MarshalJSON() ([]byte, error) {
+	return object(
+		field{"name", r.Name}, field{"isPrefix", r.IsPrefix}, durationField("waited", r.Waited), field{"waits", r.Waits}, field{"gaveUp", r.GaveUp},
+		field{"stillWaiting", r.StillWaiting}, field{"olderWaits", r.OlderWaits}, field{"holds", r.Holds}, field{"countedHolds", r.CountedHolds},
+		listField("holders", r.Holders), durationField("noHolder", r.NoHolder), durationField("unknownHolder", r.UnknownHolder),
+		listField("locks", r.Locks), listField("waitedByStep", mapSlice(r.WaitedByStep, time.Duration.String)),
+	)
+}
+
+// MarshalJSON implements json.Marshaler, using the API's JSON format.
+func (s ContentionShare) MarshalJSON() ([]byte, error) {
+	return object(field{"name", s.Name}, durationField("waited", s.Waited))
+}
