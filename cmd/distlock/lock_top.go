@@ -1,0 +1,104 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+)
+
+const (
+	maxTopRows = 100
+	topWidth   = 80
+)
+
+// topFlags holds the flags of `lock top`.
+type topFlags struct {
+	remote
+	since, until cmdline.TimeFlag
+	limit        int
+}
+
+func topCommand() *cobra.Command {
+	f := &topFlags{}
+	cmd := &cobra.Command{
+		Use: "top [PREFIX]", Short: "Show where the waiting time went, and behind whom", Args: f.check,
+		Long: `Sum the waits that began in a period by the next part of the lock name, as du
+sums files. Pass a row's name as PREFIX to drill down.
+
+MOSTLY BEHIND is the owner that held the locks during the most waiting, and
+MOSTLY ON is the lock with the most waiting. Use -o wide to see up to three of
+each, and all names in full.
+
+TIME is written as for 'distlock lock history', such as 90m, 03:12 or yesterday.`,
+		Example: `  distlock lock top
+  distlock lock top orders/ --since 2h`,
+		PreRun: func(*cobra.Command, []string) {
+			f.since.WarnIfAmbiguous("--since")
+			f.until.WarnIfAmbiguous("--until")
+			f.until.WarnIfWide("--until")
+		},
+		RunE: f.run(f.show),
+	}
+	cmd.Flags().Var(&f.since, "since", "start the period at `TIME` (default 15m before its end)")
+	cmd.Flags().Var(&f.until, "until", "end the period at `TIME` (default now)")
+	cmd.Flags().IntVar(&f.limit, "limit", 10, "show the first `N` rows, at most 100")
+	for _, flag := range []string{"since", "until", "limit"} {
+		cmdline.CompleteFlag(cmd, flag)
+	}
+	return f.addRead(cmd, output.WideFormats)
+}
+
+// check validates the arguments together with the flags.
+func (f *topFlags) check(cmd *cobra.Command, args []string) error {
+	for _, t := range []cmdline.TimeFlag{f.since, f.until} {
+		if i := slices.IndexFunc(args, t.ContinuesIn); i >= 0 {
+			return cmdline.Usage("the time is split into several arguments: quote them, as in '%s %s'", t.Text, args[i])
+		}
+	}
+	switch {
+	case f.limit < 1 || f.limit > maxTopRows:
+		return cmdline.Usage("--limit must be between 1 and %d, got %d", maxTopRows, f.limit)
+	case f.since.First.After(time.Now()):
+		return cmdline.Usage("--since is in the future (%s): pass an earlier time", f.since.Describe())
+	case f.until.Text != "" && f.since.First.After(f.until.Last):
+		return cmdline.Usage("--since (%s) is after --until (%s): give --since the earlier time", f.since.Describe(), cmdline.LocalTime(f.until.Last))
+	}
+	return cmdline.AtMostOneArg("PREFIX")(cmd, args)
+}
+
+func (f *topFlags) show(cmd *cobra.Command, c *client.Client, args []string) error {
+	profile, err := c.Contention(cmd.Context(), client.ContentionQuery{
+		Prefix: cmdline.OptionalArg(args), Since: f.since.First, Until: f.until.Last, Limit: f.limit,
+		OnProgress: func(entriesRead uint64) { showEntriesRead(cmd.Context(), entriesRead) },
+	}, f.readOptions()...)
+	output.EraseStatus()
+	if err != nil {
+		return err
+	}
+	return f.Print(cmd.OutOrStdout(), profile, func(w io.Writer) {
+		report := topReport{Contention: profile, sinceFlag: f.since.Text, untilFlag: f.until.Text}
+		if f.Format != "wide" {
+			report.width = min(cmp.Or(output.WidthOf(w), topWidth), topWidth)
+		}
+		report.write(w)
+	})
+}
+
+func showEntriesRead(ctx context.Context, n uint64) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // the server drops a query that a paused terminal holds up
+	defer cancel()
+	if n == 0 {
+		output.ShowStatus(ctx, "waiting for the server to finish other queries")
+		return
+	}
+	output.ShowStatus(ctx, fmt.Sprintf("reading the history: %d entries so far", n))
+}

@@ -1,0 +1,175 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/mattn/go-runewidth"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+	"github.com/distlock/distlock/cmd/distlock/internal/output"
+)
+
+// topReport is the text of `lock top`: a title, the table, what the table lacks, and the next command.
+type topReport struct {
+	client.Contention
+	sinceFlag, untilFlag string // as typed, or ""
+	width                int    // 0 for -o wide
+}
+
+func (r topReport) write(w io.Writer) {
+	scope := fmt.Sprintf("from %s to %s", formatBeside(r.Since, time.DateTime, r.Until), cmdline.LocalTime(r.Until))
+	if r.Total.Name != "" {
+		scope = "under " + r.name(r.Total.Name) + " " + scope
+	}
+	if len(r.Rows) == 0 {
+		r.printf(w, "no holds or waits %s", scope)
+	} else {
+		r.printf(w, "waits %s", scope)
+		if r.width == 0 {
+			writeWideTopTable(w, r.Rows)
+		} else {
+			writeTopTable(w, r.Rows, r.width)
+		}
+		r.writeTotal(w)
+	}
+	r.writeOpenWaits(w)
+	r.writeMissing(w)
+	r.writeNextStep(w)
+}
+
+// printf writes a wrapped line.
+func (r topReport) printf(w io.Writer, format string, args ...any) {
+	fmt.Fprint(w, output.Wrap("", fmt.Sprintf(format, args...), r.width))
+}
+
+// name escapes user text, and shortens it for use in a sentence.
+func (r topReport) name(text string) string {
+	if r.width == 0 {
+		return output.Printable(text)
+	}
+	return output.ShortenName(output.Printable(text), r.width/2)
+}
+
+func (r topReport) writeTotal(w io.Writer) {
+	text := fmt.Sprintf("total: %s in %s", output.Duration(r.Total.Waited), output.Pluralize(int(r.Total.Waits), "wait"))
+	if r.Total.Waited > 0 && r.RowCount > 1 {
+		text += ", behind " + r.name(describeShares(blockersOf(r.Total), r.Total.Waited, 1))
+	}
+	if omitted := r.RowCount - len(r.Rows); omitted > 0 {
+		text += "; " + output.Pluralize(omitted, "row") + " beyond --limit"
+	}
+	r.printf(w, "%s", text)
+}
+
+func (r topReport) writeOpenWaits(w io.Writer) {
+	var parts []string
+	if n := r.Total.StillWaiting; n > 0 {
+		parts = append(parts, fmt.Sprintf("%d of these waits", n))
+	}
+	if n := r.Total.OlderWaits; n > 0 {
+		parts = append(parts, output.Pluralize(int(n), "older wait")+" (not in the total)")
+	}
+	switch open := strings.Join(parts, ", and "); {
+	case open == "":
+	case r.untilFlag == "":
+		r.writeCommand(w, "still open: "+open+"; see", "ls", r.Total.Name, "--waiting")
+	default:
+		r.writeCommand(w, "open at the end: "+open+"; see", "history", r.Total.Name, "--at "+r.Until.UTC().Format(time.RFC3339Nano))
+	}
+}
+
+// writeMissing says what the figures leave out.
+func (r topReport) writeMissing(w io.Writer) {
+	for _, refused := range r.Refusals {
+		r.printf(w, "never queued: %s for %s since %s", output.Pluralize(int(refused.Count), "request"), r.name(refused.Name), cmdline.LocalTime(refused.Since))
+	}
+	coverage := historyResult{History: client.History{NodeID: r.NodeID, Gaps: r.Gaps, Shortened: r.Shortened}}
+	if !r.Since.After(r.HistorySince) {
+		r.printf(w, "the history of %s only starts at %s%s", r.name(r.NodeID), cmdline.LocalTime(r.HistorySince), coverage.startCause())
+	}
+	if n := r.Total.CountedHolds; n > 0 {
+		r.printf(w, "WARNING: the history only counted %s, without waits or owners", output.Pluralize(int(n), "short hold"))
+	}
+	const maxGaps = 2
+	warnings := coverage.warnings()
+	if omitted := len(warnings) - maxGaps; omitted > 1 && r.width > 0 {
+		r.printf(w, "WARNING: the period has %d earlier gaps; use -o wide to list them", omitted)
+		warnings = warnings[omitted:]
+	}
+	for _, warning := range warnings {
+		fmt.Fprint(w, output.Wrap("WARNING: ", warning, r.width))
+	}
+}
+
+// writeNextStep suggests the command that explains the first row, for the same period.
+func (r topReport) writeNextStep(w io.Writer) {
+	if len(r.Rows) == 0 && strings.Contains(r.Total.Name, "…") {
+		r.printf(w, "PREFIX looks shortened; use -o wide to see the names in full")
+	}
+	if len(r.Rows) == 0 || r.Rows[0].Waits == 0 {
+		return
+	}
+	command, since := "history", r.sinceFlag
+	switch {
+	case r.Rows[0].IsPrefix:
+		command = "top"
+	case r.untilFlag == "":
+		since = cmp.Or(since, "15m")
+	default:
+		since = cmp.Or(since, r.Since.UTC().Format(time.RFC3339))
+	}
+	var flags []string
+	if since != "" {
+		flags = append(flags, "--since "+shellWord(since))
+	}
+	if r.untilFlag != "" {
+		flags = append(flags, "--until "+shellWord(r.untilFlag))
+	}
+	r.writeCommand(w, "next:", command, r.Rows[0].Name, flags...)
+}
+
+// writeCommand writes a label and a `distlock lock` command that can be pasted, even if it needs several lines.
+func (r topReport) writeCommand(w io.Writer, label, command, name string, flags ...string) {
+	const indent, continued = "  ", ` \`
+	fits := func(line string) bool { return r.width == 0 || runewidth.StringWidth(line) <= r.width }
+	words := flags
+	switch word := shellWord(name); {
+	case name == "":
+	case !fits(indent + word + continued):
+		r.printf(w, "%s the command that -o wide prints", label)
+		return
+	case strings.HasPrefix(name, "-"):
+		words = append(words, "--", word)
+	default:
+		words = append([]string{word}, flags...)
+	}
+	command = "distlock lock " + command
+	if line := label + " " + command + " " + strings.Join(words, " "); fits(line) {
+		fmt.Fprintln(w, line)
+		return
+	}
+	r.printf(w, "%s", label)
+	line := indent + command
+	for _, word := range words {
+		if fits(line + " " + word + continued) {
+			line += " " + word
+			continue
+		}
+		fmt.Fprintln(w, line+continued)
+		line = indent + word
+	}
+	fmt.Fprintln(w, line)
+}
+
+// shellWord quotes text for a shell, without any character that could control a terminal.
+func shellWord(text string) string {
+	if escaped := output.Printable(text); escaped != text {
+		return "$'" + strings.ReplaceAll(escaped, "'", `\'`) + "'"
+	}
+	return quoteIfNeeded(text)
+}
