@@ -79,9 +79,10 @@ async function parseJSON(response) {
   }
 }
 
-/** Sends a read-only request, such as read('locks/get', {name}). */
-export async function read(call, values = {}) {
-  return parseJSON(await send(`v1/${call}?${query(values)}`, { signal: AbortSignal.timeout(requestTimeout) }));
+/** Sends a read-only request, such as read('locks/get', {name}). The optional signal aborts it. */
+export async function read(call, values = {}, signal) {
+  const timeout = AbortSignal.timeout(requestTimeout);
+  return parseJSON(await send(`v1/${call}?${query(values)}`, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }));
 }
 
 /** Sends a request that modifies state. */

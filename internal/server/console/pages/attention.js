@@ -1,4 +1,4 @@
-// The table at the top of the overview: the server's verdicts.
+// The server's verdicts on the overview: the headline with the unmet ones, and the table of the others.
 
 import { read } from './api.js';
 import { bdi, h } from './dom.js';
@@ -26,13 +26,13 @@ function obstacle({ pulse }, verdicts) {
   return verdicts.failure ? `Failed to check the expectations: ${verdicts.failure.message}.` : '';
 }
 
-/** Returns the heading and the note of a table without unmet rows. @type {(expected: number, seesAll: boolean) => [string, unknown]} */
-function calm(expected, seesAll) {
-  const builtIn = 'No member stays down, no lock keeps expiring, and no divided item is failing or unowned';
-  const scope = !seesAll && ' This covers only the locks that you may read.';
-  if (expected) return [expected > 1 ? `All ${count(expected)} expectations are met` : 'The one expectation is met', [builtIn, '.', scope]];
-  return [builtIn, ['Jobs, elections and services are not checked, because they have no expectations. To add some, use ',
-    h('code', {}, 'distlock serve --expectations FILE'), scope && ['.', scope]]];
+/** @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
+const areCurrent = (app, verdicts) => !obstacle(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;
+
+/** Says what a calm headline rests on. @type {(expected: number) => string} */
+function basis(expected) {
+  if (!expected) return 'No expectations are set, so only the built-in checks run.';
+  return expected > 1 ? `All ${count(expected)} expectations are met.` : 'The one expectation is met.';
 }
 
 /** @type {(verdict: Verdict) => Node} */
@@ -57,35 +57,61 @@ function row(verdict, isCurrent) {
 const columns = [['status', 'Status'], ['name', 'Name'], ['rules', 'Expected'], ['reason', 'Reason'], ['success', 'Last success']];
 
 /** @type {(rows: Verdict[], isCurrent: boolean) => Node} */
-const table = (rows, isCurrent) => h('table', { key: 'table', 'aria-label': 'Expectations' },
+const table = (rows, isCurrent) => h('table', { key: 'table', 'aria-label': rows[0].met ? 'Expectations' : 'Unmet expectations' },
   h('thead', {}, h('tr', {}, columns.map(([name, title]) => h('th', { scope: 'col', class: name }, title)))),
   h('tbody', {}, rows.map(verdict => row(verdict, isCurrent))));
 
-/** Returns a function that renders the table. @type {(app: App, verdicts: Poll<Verdict[]>) => () => Node} */
-export function attention(app, verdicts) {
+/** Returns a function that renders a table, with a search field if it is long. @type {(app: App) => (rows: Verdict[], isCurrent: boolean) => unknown[]} */
+function searchableTable(app) {
   let search = '', limit = maxRows;
   const onSearch = e => {
     search = e.target.value;
     app.paint();
   };
-  return () => {
-    const rows = verdicts.value ?? [];
-    const unmet = rows.filter(v => !v.met).length, problem = obstacle(app, verdicts);
-    const isCurrent = !problem && Date.now() - verdicts.fetchedAt < maxAge;
-    let title = 'Checking', note = problem;
-    if (unmet) title = `Needs attention (${count(unmet)})`;
-    else if (problem) title = 'Health is unknown';
-    else if (isCurrent && verdicts.value) [title, note] = calm(rows.length, app.may('read', ''));
+  return (rows, isCurrent) => {
     const matches = containing(search), found = rows.filter(v => matches(v.name));
-    return h('section', { class: 'attention', key: 'attention' },
-      h('h2', {}, title),
-      note && h('p', { class: problem ? 'note' : 'quiet' }, note, problem && rows.length > 0 && ' The rows may be out of date.'),
+    return [
       (rows.length > maxRows || search) && h('p', { class: 'filters', key: 'search' },
         h('input', { type: 'search', 'aria-label': 'Find a name', placeholder: 'Find a name', spellcheck: 'false', value: search, oninput: onSearch })),
       found.length > 0 ? table(found.slice(0, limit), isCurrent) : search && h('p', { class: 'quiet' }, 'No name matches.'),
       found.length > limit && showAll(found.length, () => {
         limit = Infinity;
         app.paint();
-      }));
+      }),
+    ];
+  };
+}
+
+/** Returns a function that renders the headline and the unmet rows. @type {(app: App, verdicts: Poll<Verdict[]>) => (figures?: Node) => Node} */
+export function attention(app, verdicts) {
+  const list = searchableTable(app);
+  return figures => {
+    const rows = verdicts.value ?? [], unmet = rows.filter(v => !v.met), problem = obstacle(app, verdicts);
+    const isCalm = !unmet.length && areCurrent(app, verdicts);
+    let title = problem ? 'Health is unknown' : 'Checking';
+    if (unmet.length) title = [badge('failed'), `Needs attention (${count(unmet.length)})`];
+    else if (isCalm) title = [badge('met'), 'All checks pass'];
+    return h('section', { class: 'attention verdicts', key: 'attention' },
+      h('header', {},
+        h('div', {},
+          h('h2', {}, title),
+          problem && h('p', { class: 'note' }, problem, rows.length > 0 && ' The rows may be out of date.'),
+          isCalm && h('p', { class: 'quiet' }, basis(rows.length), !app.may('read', '') && ' This covers only the locks that you may read.')),
+        figures),
+      list(unmet, true));
+  };
+}
+
+/** Returns a function that renders the rows that need no attention. @type {(app: App, verdicts: Poll<Verdict[]>) => () => Node | false} */
+export function metExpectations(app, verdicts) {
+  const list = searchableTable(app);
+  return () => {
+    const met = verdicts.value?.filter(v => v.met) ?? [];
+    const hasNone = !met.length && Boolean(verdicts.value?.every(v => !v.declared));
+    return (met.length > 0 || hasNone) && h('section', { class: 'expected verdicts', key: 'expected' },
+      h('h2', {}, 'Expectations'),
+      hasNone && h('p', { class: 'quiet' }, 'The built-in checks cover members, locks that keep expiring, and divided items. ',
+        'Jobs, elections and services are not checked until you describe them: ', h('code', {}, 'distlock serve --expectations FILE')),
+      list(met, areCurrent(app, verdicts)));
   };
 }

@@ -1,11 +1,10 @@
-// The period that a timeline covers, and the fields that select it. The URL stores it as the since and until of distlock lock history.
+// The period that a chart covers, and the fields that select it. The URL stores it as the since and until of distlock lock history.
 
 import { serverNow } from './api.js';
 import { h } from './dom.js';
 import { milliseconds } from './format.js';
 
 const presets = new Map([['15m', '15 minutes'], ['1h', 'hour'], ['6h', '6 hours'], ['24h', '24 hours'], ['168h', '7 days']]);
-const defaultPreset = '24h';
 
 /** Formats a time for a datetime-local input. @type {(time: number) => string} */
 const localInput = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
@@ -15,7 +14,7 @@ const timestamp = (text = '') => /^\d{4}-\d\d-\d\d/.test(text) && Date.parse(tex
 
 export class Period {
   /** since is a preset or a time. until is a time, or absent for now. @param {{since?: string, until?: string}} query */
-  constructor({ since = '', until }) {
+  constructor({ since = '', until }, defaultPreset = '24h') {
     this.since = presets.has(since) ? since : timestamp(since) || defaultPreset;
     this.until = presets.has(this.since) ? '' : timestamp(until);
   }
@@ -29,12 +28,14 @@ export class Period {
   /** Infinity if the period is open-ended. */
   get end() { return this.until ? Date.parse(this.until) : Infinity; }
 
+  get query() { return { since: this.since, until: this.until }; }
+
   get flags() { return ['--since', this.since, ...(this.until ? ['--until', this.until] : [])]; }
 
   /** Returns the form that edits the period. @param {(period: Period) => void} onChange @returns {Node} */
   fields(onChange) {
     const start = localInput(this.start(serverNow()));
-    const set = change => onChange(new Period({ since: this.since, until: this.until, ...change }));
+    const set = change => onChange(new Period({ ...this.query, ...change }));
     const onchange = ({ target }) => set({ since: target.value === 'custom' ? start : target.value });
     const option = (value, text) => h('option', { value, selected: value === (this.preset ? this.since : 'custom') }, text);
     const time = (name, label, value) => h('label', {}, h('span', {}, label), h('input', {

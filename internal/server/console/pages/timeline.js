@@ -43,6 +43,7 @@ export class Timeline {
   #loadedVersion = '';
   #narrowedTo = 0; // the start of the period, if all of it does not fit
   #nextRefresh = 0;
+  #wantsScroll; // a URL with a period points at the chart, which a long queue pushes off the screen
   #asOf = 0; // when the history was last known to be current, by the server's clock
 
   /** @param {App} app @param {string} name @param {{since?: string, until?: string}} query */
@@ -50,6 +51,7 @@ export class Timeline {
     this.#app = app;
     this.#name = name;
     this.#period = new Period(query);
+    this.#wantsScroll = Boolean(query.since);
     app.live.onEvent = e => { if (e.name === name && recordedKinds.includes(e.kind)) this.#events++; };
   }
 
@@ -62,8 +64,7 @@ export class Timeline {
 
   /** @param {Period} period */
   #setPeriod(period) {
-    const { since, until } = period;
-    window.history.replaceState(null, '', address(`lock/${encodeURIComponent(this.#name)}`, { since, until }));
+    window.history.replaceState(null, '', address(`lock/${encodeURIComponent(this.#name)}`, period.query));
     [this.#period, this.#history, this.#failure, this.#loadedVersion, this.#narrowedTo] = [period, null, null, '', 0];
     if (this.#nextRefresh < Infinity) this.#nextRefresh = 0;
     this.#app.paint();
@@ -75,6 +76,8 @@ export class Timeline {
     if (!history) return note(failure ? explain(failure) : 'Loading history');
     const since = Math.max(history.from, Date.parse(history.since));
     const { entries, gaps } = history;
+    if (this.#wantsScroll) requestAnimationFrame(() => document.querySelector('.timeline')?.scrollIntoView({ block: 'nearest' }));
+    this.#wantsScroll = false;
     const equivalent = command('lock history', this.#name, ...this.#period.flags);
     return [
       note(coverage(history, this.#period, since, this.#narrowedTo > 0), failure && ` Failed to refresh it: ${failure.message}.`),
@@ -280,10 +283,10 @@ const toMinute = formatter({ hour: '2-digit', minute: '2-digit' });
 const toSecond = formatter({ hour: '2-digit', minute: '2-digit', second: '2-digit' });
 
 /** @type {(time: string | number) => string} */
-const moment = time => `${date(+new Date(time))} ${toSecond(+new Date(time))}`;
+export const moment = time => `${date(+new Date(time))} ${toSecond(+new Date(time))}`;
 
 /** Returns round local times with their labels, as many as fit the window. @type {(from: number, to: number) => [number, string][]} */
-function ticks(from, to) {
+export function ticks(from, to) {
   const fitting = step => Math.min(innerWidth, 1_120) / (step < minute ? 115 : 85);
   const step = tickSteps.find(step => (to - from) / step <= fitting(step)) ?? day * Math.ceil((to - from) / day / fitting(day));
   const offset = new Date(to).getTimezoneOffset() * minute;

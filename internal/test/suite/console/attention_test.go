@@ -54,10 +54,10 @@ func (n *node) waitForRecording() {
 }
 
 const (
-	heading       = ".attention h2"
-	unmetNames    = ".attention .unmet a"
-	failureNames  = ".failures .name"
-	calmByDefault = "No member stays down, no lock keeps expiring, and no divided item is failing or unowned"
+	heading      = ".attention h2"
+	unmetNames   = ".attention .unmet a"
+	failureNames = ".failures .name"
+	calm         = "All checks pass"
 )
 
 // TestOverviewWithoutExpectations checks that only what is wrong by any definition needs attention.
@@ -73,7 +73,7 @@ func TestOverviewWithoutExpectations(t *testing.T) {
 	n.declineCards("jobs/", 25)
 	p := openPage(t, n, "")
 	p.waitForAll(failureNames, "jobs/* (25 locks),jobs/lost,jobs/report")
-	p.waitForAll(heading, calmByDefault)
+	p.waitForAll(heading, calm)
 	for _, text := range []string{"Jobs, elections and services are not checked", "lost: broken by maria", "failed: exit 9", "the latest failed: CardDeclined"} {
 		p.waitForText(text)
 	}
@@ -116,15 +116,15 @@ func TestOverviewShowsVerdicts(t *testing.T) {
 	n.declineCards("shop/carts/", 11)
 	n.runJob("shop/report", "app-1:1", false)
 	p := openPage(t, n, "")
-	p.waitForAll(".attention td.name", "scheduler,jobs/backup,shop/*")
-	p.waitForAll(".attention td.status", "unmet,met,met")
+	p.waitForAll(".verdicts td.name", "scheduler,jobs/backup,shop/*")
+	p.waitForAll(".verdicts td.status", "unmet,met,met")
 	p.waitForAll(".unmet .rules", "vacant at most 1s")
 	p.waitForText("nobody has held it exclusively for")
 	p.waitForAll(failureNames, "shop/report,shop/carts/* (11 locks),shop/* (11 locks),jobs/backup")
 
 	n.hold("scheduler", "web-1:1")
-	p.waitForAll(heading, "All 3 expectations are met")
-	p.waitFor("document.querySelector('.attention tbody > :first-child .success time')")
+	p.waitForText("All 3 expectations are met")
+	p.waitFor("document.querySelector('.expected tbody > :first-child .success time')")
 
 	odd := []string{"true", "0x1F", "~", " a  b ", "a: b # c", `"\n'`, "a\n- b", "}, {", "\u2028\u0085\x7f\ufeff\U000e0001\U0001f600", "\u201cx\u201d"}
 	listed := 1
@@ -140,7 +140,7 @@ func TestOverviewShowsVerdicts(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.reload()
-	p.waitForAll(heading, fmt.Sprintf("All %d expectations are met", 3+listed))
+	p.waitForText(fmt.Sprintf("All %d expectations are met", 3+listed))
 	p.waitFor(fmt.Sprintf("!document.querySelector('.entry-line') && document.querySelectorAll(%q).length === %d", failureNames, 3+listed))
 }
 
@@ -166,16 +166,17 @@ func verdict(kind, name string, isMet bool) object {
 func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
 	met := []object{verdict("lock", "job", true)}
 	p, respond := fakeVerdicts(t, met)
-	const calm, unknown = "The one expectation is met", "Health is unknown"
-	const script = `Promise.all([import('./console/attention.js'), import('./console/api.js')]).then(([{attention}, {Failure}]) => {
+	const unknown = "Health is unknown"
+	const script = `Promise.all([import('./console/attention.js'), import('./console/api.js')]).then(([{attention, metExpectations}, {Failure}]) => {
 		const failure = status => new Failure({message: 'HTTP ' + status}, status);
 		const app = {pulse: {status: {leader: 'n1'}}, may: () => true};
-		const verdicts = {value: [{kind: 'lock', name: 'job', rules: '', met: true}], fetchedAt: Date.now()};
+		const verdicts = {value: [{kind: 'lock', name: 'job', rules: '', declared: true, met: true}], fetchedAt: Date.now()};
 		%s;
-		return [...attention(app, verdicts)().querySelectorAll('h2, p, td.status')].map(e => e.textContent).join('|');
+		const sections = [attention, metExpectations].flatMap(part => part(app, verdicts)() || []);
+		return sections.flatMap(e => [...e.querySelectorAll('header :is(h2, p), td.status')]).map(e => e.textContent).join('|');
 	})`
 	for change, want := range map[string]string{
-		"":                                "^" + calm + `\|` + calmByDefault + `\.\|met$`,
+		"":                                "^" + calm + `\|The one expectation is met\.\|met$`,
 		"app.may = () => false":           "^" + calm + ".*only the locks that you may read",
 		"verdicts.failure = failure(404)": "^" + unknown + ".*too old.*unknown$",
 		"verdicts.failure = failure(501)": "^" + unknown + ".*too old.*unknown$",
@@ -230,15 +231,15 @@ func TestOverviewWithManyVerdicts(t *testing.T) {
 	}
 	p, _ := fakeVerdicts(t, verdicts)
 	p.size(360, 800)
-	const rows = "document.querySelectorAll('.attention tbody tr').length"
+	const rows = "document.querySelectorAll('.expected tbody tr').length"
 	p.waitForAll(heading, "Needs attention (2)")
 	p.waitFor(rows + " === 20 && document.documentElement.scrollWidth <= 360")
 	p.waitForAll(".unmet:first-child a[href='#/cluster']", "member n2")
 	p.waitForText(`long\u202e<b> has a reason`)
-	p.do(click(".attention .actions button"))
-	p.waitFor(rows + " === 1001")
-	p.do(chromedp.SendKeys(".attention input", "/998"))
-	p.waitForAll(".attention td.name", "jobs/998")
+	p.do(click(".expected .actions button"))
+	p.waitFor(rows + " === 999")
+	p.do(chromedp.SendKeys(".expected input", "/998"))
+	p.waitForAll(".expected td.name", "jobs/998")
 	p.waitForAll(heading, "Needs attention (2)")
 }
 

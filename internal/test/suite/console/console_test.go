@@ -41,7 +41,7 @@ import (
 // views lists the URLs of the list, cluster and lease views, with each view's title and the
 // noun that it counts.
 var views = []struct{ at, title, counts string }{
-	{"#/", "Overview", "lock"},
+	{"#/", "Overview", ""},
 	{"#/locks", "Locks", "lock"}, {"#/leases", "Leases", "lease"}, {"#/elections", "Elections", "leader"}, {"#/cluster", "Cluster", ""}, {"#/lease/1", "Lease 1", ""},
 	{"#/workers", "Workers", ""},
 }
@@ -598,7 +598,7 @@ func TestServedUnderSubpath(t *testing.T) {
 	p := openPage(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
 	for _, view := range []string{"#/overview", "#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
 		p.goTo(view)
-		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && document.querySelector('.head [role=status]').textContent === ''")
+		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && !document.querySelector('.head [role=status]')?.textContent")
 	}
 	p.goTo("#/locks")
 	broken.Store(false)
@@ -872,8 +872,8 @@ func (p *page) checkAccessibility(what string) {
 			p.size(width, 800)
 			p.setDark(dark)
 			p.waitFor("dispatchEvent(new Event('repaint'))") // charts adapt to the width
-			if width > 360 || !dark {
-				p.screenshot(what + map[bool]string{true: "-small"}[width == 360] + map[bool]string{true: "-dark"}[dark])
+			if width > 360 {
+				p.screenshot(what + map[bool]string{true: "-dark"}[dark])
 			}
 			found := get(p, chromedp.Evaluate[[]string](`axe.run({resultTypes: ["violations"]}).then(r => r.violations.map(v => v.help + ": " + v.nodes.map(n => n.html).join(" ")))`, chromedp.EvalAwaitPromise))
 			for _, f := range found {
@@ -903,10 +903,10 @@ func TestAccessibility(t *testing.T) {
 		busy.Go(func() { n.generateLoad(ctx) })
 		defer busy.Wait()
 		defer cancel()
-		time.Sleep(time.Minute)
+		n.playRushHour()
 	}
 	for _, view := range []struct{ at, says, shot string }{
-		{"#/overview", "checkout/* (37 locks)", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
+		{"#/overview", "Mostly behind", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
 		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "The chain ends at", "lock"}, {"#/cluster", "Limits", "cluster"},
 		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
 		{"#/locks?owner=billing-1:4711", "holding", ""},
@@ -914,6 +914,7 @@ func TestAccessibility(t *testing.T) {
 	} {
 		p.goTo(view.at)
 		p.waitForText(view.says)
+		p.waitFor("!document.body.innerText.includes('Loading failures')")
 		p.checkAccessibility(cmp.Or(view.shot, view.at))
 	}
 	p.goTo("#/lock/orders%2F42")

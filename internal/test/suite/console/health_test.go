@@ -55,7 +55,7 @@ func TestHealthOnEveryPage(t *testing.T) {
 	}
 
 	p.goTo("#/overview")
-	p.waitFor("/^(No member stays down|Needs attention)/.test(document.querySelector('.attention h2').textContent)")
+	p.waitFor("/^(Welcome|Needs attention)/.test(document.querySelector('main h2').textContent)")
 	nodes[second].kill()
 	p.waitForText("Nothing can be checked without a leader.")
 	p.goTo("#/cluster")

@@ -27,7 +27,7 @@ func (p *page) waitForAll(selector, want string) {
 	p.waitFor(fmt.Sprintf("[...document.querySelectorAll(%q)].map(e => e.textContent).join() === %q", selector, want))
 }
 
-// TestOverview checks the three rankings, with events from before and after the page was opened.
+// TestOverview checks the longest waits and the losses, with events from before and after the page was opened.
 func TestOverview(t *testing.T) {
 	n := serve(t).ready()
 	for _, name := range []string{"busy", "oldest", "past", "broken"} {
@@ -36,14 +36,13 @@ func TestOverview(t *testing.T) {
 	for _, name := range []string{"oldest", "busy", "busy"} {
 		n.enqueue(object{"names": []string{name}, "owner": "bob"})
 	}
-	n.try("locks/acquire", object{"names": []string{"past"}, "ttl": "1h", "wait": "10ms"})
 	n.call("locks/force-release", object{"name": "broken", "by": "<b>maria"}, "")
 	n.call("locks/release", object{"name": "released", "token": n.hold("released", "alice")}, "")
 
 	p := openPage(t, n, "")
-	const waits, contended, losses = ".halves > :first-child li > a", ".halves > :last-child li > a", "main > section:last-child li > a"
+	const waits, losses = ".halves > :first-child li > a", ".halves > :last-child li > a"
 	p.waitForAll(waits, "oldest,busy")
-	p.waitForAll(contended, "busy,oldest,past")
+	p.waitForText("Past waits are unknown: this server keeps no lock history")
 	p.waitForAll(losses, "broken")
 	p.waitForText("1 loss in the last")
 	p.waitForText("Failed jobs and lost holds are not listed here, because this server keeps no lock history")
@@ -68,6 +67,31 @@ func TestOverviewLooksFurtherBack(t *testing.T) {
 	n.fill(8_100) // two revisions each
 	p := openPage(t, n, "#/overview")
 	p.waitForText("No losses in the last")
-	p.waitFor("(button => button?.click() ?? !button)(document.querySelector('main > section:last-child button'))") // it ignores clicks while it loads
+	p.waitFor("(button => button?.click() ?? !button)(document.querySelector('.halves > :last-child button'))") // it ignores clicks while it loads
 	p.waitForText("1 loss in the last")
+}
+
+func TestStandbysRankLast(t *testing.T) {
+	n := serve(t, "--expectations", expectationsFile(t, "- {lock: declared, vacant-at-most: 1m}")).ready()
+	n.call("locks/acquire", object{"names": []string{"elected"}, "ttl": "1h", "metadata": object{"value": "a:80"}}, "")
+	n.enqueue(object{"names": []string{"elected"}})
+	for _, name := range []string{"declared", "deploy"} {
+		n.hold(name, "alice")
+		n.enqueue(object{"names": []string{name}})
+	}
+	p := openPage(t, n, "")
+	p.waitForAll(".halves > :first-child li:first-child > a", "deploy")
+	p.waitForText("is a standby")
+}
+
+// TestWelcome checks that only a server that has never granted a lock shows the welcome.
+func TestWelcome(t *testing.T) {
+	for _, args := range [][]string{{"--in-memory"}, {"--data-dir", filepath.Join(t.TempDir(), "data")}} {
+		n := serve(t, args...).ready()
+		p := openPage(t, n, "")
+		p.pollFaster()
+		p.waitForAll("main h2", "Welcome to distlock")
+		n.runJob("job", "app-1:1", true)
+		p.waitForAll(heading, calm)
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/chromedp/chromedp"
@@ -86,6 +87,42 @@ func (n *node) generateLoad(ctx context.Context) {
 		}
 		time.Sleep(time.Duration(rand.IntN(40)) * time.Millisecond)
 	}
+}
+
+// playRushHour causes a minute of waiting for the overview's plot: a restock blocks one item three times,
+// one host becomes slow at orders, an audit holds the ledger, and every reader of the catalog gives up.
+func (n *node) playRushHour() {
+	var calls sync.WaitGroup
+	use := func(start, length float64, owner, name, wait string) { // in seconds
+		calls.Go(func() {
+			time.Sleep(time.Duration(start * float64(time.Second)))
+			if hold, ok := n.try("locks/acquire", object{"names": []string{name}, "ttl": "1m", "owner": owner + ":1", "wait": wait})["hold"].(object); ok {
+				time.Sleep(time.Duration(length * float64(time.Second)))
+				n.try("locks/release", object{"name": name, "token": hold["token"]})
+			}
+		})
+	}
+	random := rand.New(rand.NewPCG(1, 1))
+	web := func() string { return fmt.Sprint("web-", 1+random.IntN(4)) }
+	for i := range 700 {
+		at, owner, length := 58*random.Float64(), web(), 0.3
+		if owner == "web-3" && at > 22 && at < 50 {
+			length = 3 + 4*random.Float64()
+		}
+		use(at, length, owner, fmt.Sprint("orders/", 1000+i), "1m")
+		use(at+0.1, 0.01, "mailer-1", fmt.Sprint("orders/", 1000+i), "1m")
+		use(at, 0.1, web(), fmt.Sprint("inventory/sku-", 3+random.IntN(5)), "1m")
+	}
+	for _, at := range []float64{2, 25, 48} {
+		use(at, 6, "restock", "inventory/sku-7", "1m")
+	}
+	use(10, 9, "audit", "ledger", "1m")
+	use(33, 14, "export", "catalog", "1m")
+	for i := range 58 {
+		use(float64(i), 0.3, web(), "ledger", "1m")
+		use(33.5+float64(i)/5, 0, web(), "catalog", "2s")
+	}
+	calls.Wait()
 }
 
 // shopExpectations covers seedShop and seedJobs. The report is overdue by the time of the screenshots.

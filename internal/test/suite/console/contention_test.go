@@ -1,0 +1,87 @@
+package console
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// TestContentionDrillsDown goes from the overview to a prefix, back up, and to a lock's timeline.
+func TestContentionDrillsDown(t *testing.T) {
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
+	for _, name := range []string{"orders/eu/1", "ledger"} {
+		n.hold(name, "web-3:17")
+		n.enqueue(object{"names": []string{name}})
+	}
+	p := openPage(t, n, "#/overview?since=1h")
+	const names = ".profile td.name"
+	p.waitForAll(names, "orders/*,ledger")
+	p.waitForAll(".profile td.behind", "web-3 100%,web-3 100%")
+	p.waitFor("document.querySelector('.plot .color-1').getBBox().height > 0")
+
+	p.do(click(names + " a"))
+	p.waitForAll(names, "orders/eu/*")
+	p.waitFor("location.hash === '#/overview?prefix=orders%2F&since=1h'")
+	p.waitForAll("#command code", "distlock lock top orders/ --since 1h")
+	p.do(click(".contention nav a"))
+	p.waitForAll(names, "orders/*,ledger")
+	p.waitFor("history.back() ?? true")
+	p.waitForAll(names, "orders/eu/*")
+
+	p.do(click(".profile td.on a"))
+	p.waitForText("distlock lock history orders/eu/1 --since 1h")
+}
+
+// fakeProfile runs a script with a fake clock and a fake server, which sends the bodies in responses. tick lets time pass.
+const fakeProfile = `import('./console/contention.js').then(async ({ContentionView}) => {
+	let now = 0, hidden = false;
+	performance.now = () => now;
+	Object.defineProperty(document, 'hidden', {get: () => hidden, configurable: true});
+	const responses = [], requests = [];
+	window.fetch = (url, {signal}) => new Promise(resolve => {
+		const body = url.includes('contention') && requests.push({url, signal}) && responses.shift();
+		if (body) resolve({ok: !body.status, status: body.status, headers: new Headers(), json: async () => body});
+	});
+	const since = '2026-01-01T00:00:00Z', until = '2026-01-01T00:15:00Z';
+	const row = (name, more) => ({name, waited: '10s', waits: 1, holds: 1, holders: [], locks: [], waitedByStep: ['10s'], ...more});
+	const result = more => ({rows: [], total: row(''), since, until, gaps: [], refusals: [], entriesRead: 0, ...more});
+	const view = new ContentionView({}, () => {});
+	const tick = async (ms, ...bodies) => {
+		now += ms;
+		responses.push(...bodies);
+		view.tick();
+		await new Promise(resolve => setTimeout(resolve));
+		return view.render().textContent;
+	};
+	%s;
+}).then(String)`
+
+func TestContentionWithFakeServer(t *testing.T) {
+	p := openPage(t, serve(t).ready(), "#/cluster")
+	for _, c := range []struct{ name, script, want string }{
+		{"progress", "return tick(0, {continueToken: 'a', entriesRead: 5000})", "Reading the history: 5,000 entries"},
+		{"continuation", "await tick(0, {continueToken: 'a'}); return requests[1].url === requests[0].url + '&continueToken=a'", "true"},
+		{"leaving", "await tick(0); view.close(); return requests[0].signal.aborted", "true"},
+		{"another period", "await tick(0); view.render().querySelector('select').onchange({target: {value: '1h'}}); return requests[0].signal.aborted", "true"},
+		{"hidden tab", "hidden = true; await tick(0); return requests.length", "0"},
+		{"cheap", "await tick(0, result()); await tick(4999); const n = requests.length; await tick(1); return [n, requests.length]", "1,2"},
+		{"costly", "await tick(0, result({entriesRead: 2e6})); await tick(299e3); const n = requests.length; await tick(1e3); return [n, requests.length]", "1,2"},
+		{"costly failure", "await tick(0, {continueToken: 'a', entriesRead: 2e6}, {status: 503}); await tick(299e3); return requests.length", "2"},
+		{"failed refresh", "await tick(0, result()); return tick(5000, {status: 503, message: 'no leader'})", "Failed to refresh: no leader"},
+		{"older leader", "return tick(0, {status: 501})", "too old"},
+		{"older waits", "return tick(0, result({total: row('', {olderWaits: 3})}))", "3 older waits"},
+		{"counted holds", "return tick(0, result({total: row('', {countedHolds: 7})}))", "7 short holds"},
+		{"gap", "return tick(0, result({rows: [row('a')], gaps: [{since}]}))", "has a gap"},
+		{"refusals", "return tick(0, result({refusals: [{name: 'job', count: 9, since}]}))", "job (9 since"},
+		{"lock-delay", "return tick(0, result({rows: [row('a', {holders: [{name: 'web', waited: '1s'}], noHolder: '9s'})]}))", "no holder 90%"},
+		{"colors", `for (const names of ['abcdef', 'gfedca']) await tick(5000, result({rows: [...names].map(name => row(name))}));
+			return [...view.render().querySelectorAll('.swatch')].map(e => e.className.at(-1))`, "2,6,5,4,3,1"},
+	} {
+		if got := get(p, chromedp.Evaluate[string](fmt.Sprintf(fakeProfile, c.script), chromedp.EvalAwaitPromise)); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q in it", c.name, got, c.want)
+		}
+	}
+}
