@@ -44,6 +44,7 @@ Open the console at http://%[1]s, or try these in another terminal:
 
   export DISTLOCK_ENDPOINTS=%[2]s
   %[3]s lock ls
+  %[3]s lock top
   %[3]s expectations
   %[3]s lock history %[4]s
   %[3]s run %[5]s -- printenv DISTLOCK_TOKEN
@@ -56,6 +57,7 @@ Try these in another terminal, with the CONTAINER that "docker ps" shows:
 
   demo() { docker exec -e DISTLOCK_ENDPOINTS=%[2]s CONTAINER distlock "$@"; }
   demo lock ls
+  demo lock top
   demo expectations
   demo lock history %[4]s
 

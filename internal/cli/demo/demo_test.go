@@ -180,6 +180,10 @@ func TestWorkload(t *testing.T) {
 				t.Errorf("holds and waiters of %s = %v, %v; want %v", name, got, err, want)
 			}
 		}
+		time.Sleep(2 * time.Second) // the sellers may be ahead in the queue
+		if info, err := c.Get(ctx, "inventory/sku-2"); err != nil || len(info.Holders) != 1 || info.Holders[0].Owner != "restock-1" {
+			t.Errorf("inventory/sku-2 = %+v, %v; want it held by restock-1", info, err)
+		}
 		if _, err := c.Acquire(ctx, queueLock, client.Wait(15*time.Second)); err != nil {
 			t.Errorf("the user's turn in the queue did not come: %v", err)
 		}

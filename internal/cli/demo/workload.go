@@ -40,6 +40,8 @@ func startWorkload(ctx context.Context, c *cluster) (*workload, error) {
 		{"compaction", 1, hold("payments/ledger", 40*time.Second)},
 		{"settlement", 1, holdWhile("payments/settlement", hold("payments/ledger", 5*time.Second))},
 		{"payout", 1, holdWhile("payments/payouts", hold("payments/settlement", 2*time.Second))},
+		{"web", 8, sell},
+		{"restock", 1, restock},
 	}
 	w := &workload{}
 	ctx, w.cancel = context.WithCancel(ctx)
@@ -67,6 +69,17 @@ func startWorkload(ctx context.Context, c *cluster) (*workload, error) {
 func (w *workload) stop() {
 	w.cancel()
 	w.workers.Wait()
+}
+
+// sell briefly holds one of a few items.
+func sell(ctx context.Context, locks *client.Client) {
+	hold(fmt.Sprintf("inventory/sku-%d", 1+rand.N(3)), 100*time.Millisecond)(ctx, locks)
+}
+
+// restock blocks one item now and then, so that the sellers pile up behind it.
+func restock(ctx context.Context, locks *client.Client) {
+	hold("inventory/sku-2", 10*time.Second)(ctx, locks)
+	sleep(ctx, 10*time.Second)
 }
 
 // hold returns a job that holds a lock for about d.
