@@ -102,7 +102,8 @@ func TestForwardedContentionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &lossyLeader{retrySucceeds: true}
 		f := newForwarder(leader, nil, newGate(Access{}, nil), t.Context(), nil, time.Minute)
-		_, err := f.anonymous(t.Context(), &pb.ContentionRequest{}, &grpc.UnaryServerInfo{FullMethod: pb.LockService_Contention_FullMethodName}, notLeaderHandler)
+		info := &grpc.UnaryServerInfo{FullMethod: pb.LockService_Contention_FullMethodName}
+		_, err := f.anonymous(t.Context(), &pb.ContentionRequest{}, info, notLeaderHandler)
 		if err != nil || leader.calls != 2 {
 			t.Errorf("%d calls ended with %v, want 2 and a success", leader.calls, err)
 		}

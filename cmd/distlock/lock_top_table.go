@@ -92,7 +92,8 @@ func writeWideTopTable(w io.Writer, rows []client.ContentionRow) {
 	for _, r := range rows {
 		table = append(table, []string{
 			r.Name, output.Duration(r.Waited), fmt.Sprint(r.Waits), fmt.Sprint(r.GaveUp), fmt.Sprint(r.StillWaiting), fmt.Sprint(r.OlderWaits),
-			fmt.Sprint(r.Holds), fmt.Sprint(r.CountedHolds), describeShares(blockersOf(r), r.Waited, math.MaxInt), describeShares(r.Locks, r.Waited, math.MaxInt),
+			fmt.Sprint(r.Holds), fmt.Sprint(r.CountedHolds),
+			describeShares(blockersOf(r), r.Waited, math.MaxInt), describeShares(r.Locks, r.Waited, math.MaxInt),
 		})
 	}
 	output.WriteTable(w, []output.Column{
