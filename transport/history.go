@@ -61,7 +61,7 @@ func (s *lockService) History(ctx context.Context, r *pb.HistoryRequest) (*pb.Hi
 	}
 	yieldToOthers(ctx)
 	out := historyResponse(page, s.cfg.Node().ID)
-	out.Filter = r.GetFilter()
+	out.Filter, out.Contains = r.GetFilter(), r.GetContains()
 	return out, nil
 }
 
@@ -70,7 +70,9 @@ func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
 	since, sinceErr := stamp("since", r.GetSince(), 0)
 	until, untilErr := stamp("until", r.GetUntil(), math.MaxInt64)
 	at, atErr := stamp("at", r.GetAt(), 0)
-	q := history.Query{Name: r.GetName(), Prefix: r.GetPrefix(), Since: since, Until: until, Limit: size, Filter: history.Filter(r.GetFilter())}
+	q := history.Query{
+		Name: r.GetName(), Prefix: r.GetPrefix(), Contains: r.GetContains(), Since: since, Until: until, Limit: size, Filter: history.Filter(r.GetFilter()),
+	}
 	switch err := cmp.Or(pageErr, sinceErr, untilErr, atErr, checkHistoryFilter(r)); {
 	case err != nil:
 		return q, err
@@ -92,8 +94,8 @@ func historyQuery(r *pb.HistoryRequest) (history.Query, error) {
 func checkHistoryFilter(r *pb.HistoryRequest) error {
 	switch filter := history.Filter(r.GetFilter()); {
 	case filter == 0:
-	case filter != history.Failed && filter != history.Latest:
-		return &lease.InvalidError{Field: "filter", Msg: "must be failed or latest"}
+	case filter != history.Failed && filter != history.Latest && filter != history.Locks:
+		return &lease.InvalidError{Field: "filter", Msg: "must be failed, latest or locks"}
 	case r.GetUntil() != nil || r.GetAt() != nil:
 		return &lease.InvalidError{Field: "filter", Msg: "cannot be combined with until or at"}
 	case filter == history.Latest && r.GetName() == "":

@@ -15,10 +15,13 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-var holds = flag.Int("holds", 100_000, "the number of holds in BenchmarkQuery")
+var (
+	holds     = flag.Int("holds", 100_000, "the number of holds in BenchmarkQuery")
+	lockCount = flag.Int("locks", 10_000, "the number of lock names in BenchmarkQuery")
+	busyEvery = flag.Int("busy-every", 100, "every nth hold in BenchmarkQuery is on the busy lock")
+)
 
-// BenchmarkQuery records one day of holds on 10,000 locks, and reads them. Every hundredth hold is
-// on one busy lock.
+// BenchmarkQuery records one day of holds on many locks, one of which is busy, and reads them.
 func BenchmarkQuery(b *testing.B) {
 	const day = int64(24 * time.Hour)
 	h, began, random := New(), now()-day, rand.New(rand.NewPCG(1, 1))
@@ -29,8 +32,8 @@ func BenchmarkQuery(b *testing.B) {
 	defer h.Close(b.Context())
 	var events []machine.Event
 	for i := range *holds {
-		name, stamp := numbered(random.IntN(10_000)), began+day/int64(*holds)*int64(i)
-		if i%100 == 0 {
+		name, stamp := numbered(random.IntN(*lockCount)), began+day/int64(*holds)*int64(i)
+		if i%*busyEvery == 0 {
 			name = "busy"
 		}
 		token := fence.Token(i + 1)
@@ -54,6 +57,8 @@ func BenchmarkQuery(b *testing.B) {
 		{"one lock's day", Query{Name: "orders/42", Since: began, Until: forever}},
 		{"a busy lock's day", Query{Name: "busy", Since: began, Until: forever}},
 		{"all locks at noon", Query{Since: began + day/2 + 1, Until: began + day/2 + 1, Instant: true}},
+		{"a search without a match", Query{Contains: "none", Filter: Locks, Since: began, Until: forever}},
+		{"a search for a busy lock", Query{Contains: "usy", Filter: Locks, Since: began, Until: forever}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			entries := 0

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Filter selects a few ended holds instead of all entries. The values are those of the API.
+// Filter selects a few entries instead of all. The values are those of the API.
 type Filter int32
 
 const (
@@ -13,6 +13,8 @@ const (
 	Failed Filter = 1
 	// Latest selects one lock's last hold, its last success, and its entry under Failed.
 	Latest Filter = 2
+	// Locks selects each lock's most recent hold, ended or not, or else its most recent wait.
+	Locks Filter = 3
 )
 
 // maxLatest limits how many entries a search for a lock's last success reads.
@@ -20,9 +22,10 @@ const maxLatest = 10_000
 
 // runFilter sets a page's entries, and moves its start to the time from which they are complete.
 func (s *search) runFilter(page *Page) error {
+	matcher := newNameMatcher(s.Contains)
 	err := s.scanSelected(s.txn.failures, nil, s.after, 0, func(key, value []byte) (more bool, _ error) {
 		f, err := decodeFailure(key, value)
-		if err != nil || f.End < s.Since {
+		if err != nil || f.End < s.Since || !matcher.matches(f.Name) {
 			return true, err
 		}
 		page.More = len(page.Entries) == s.Limit
@@ -31,7 +34,7 @@ func (s *search) runFilter(page *Page) error {
 		}
 		return !page.More, nil
 	})
-	if err != nil || s.Filter == Failed {
+	if err != nil || s.Filter == Failed || !matcher.matches(s.Name) {
 		page.Since = max(page.Since, s.txn.FailuresSince)
 		return err
 	}

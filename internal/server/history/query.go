@@ -13,6 +13,7 @@ import (
 type Query struct {
 	Name         string // if empty, Prefix selects the locks
 	Prefix       string
+	Contains     string // selects only the names that contain it, in any case
 	Since, Until int64
 	// Instant omits the entries that ended exactly at Since, so that a holder and its successor are
 	// not both reported for the same instant.
@@ -21,7 +22,7 @@ type Query struct {
 	// is none. If it is nil, the caller may see all locks.
 	NextReadable func(from string) (string, bool)
 	Limit        int    // of the holds and waits; see maxClosedPerPage
-	Filter       Filter // 0 for none; a filter ignores Until and Instant
+	Filter       Filter // 0 for none; Failed and Latest ignore Until and Instant
 
 	// Continue sets these fields.
 	after      []byte // the position of the previous page's last entry
@@ -93,37 +94,55 @@ func (h *History) Query(ctx context.Context, q Query) (Page, error) {
 		return Page{}, err
 	}
 	h.steps.checkClock()
-	return read(ctx, &h.file, func(t *txn) (page Page, err error) {
-		if !t.Indexed || (q.Filter != 0 && !t.HasFailures) {
-			return page, fmt.Errorf("%w until its file has been upgraded; retry", ErrUnreadable)
-		}
-		page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
-		if page.Since = h.reach(&t.meta); q.Until < page.Since {
-			return page, &RangeError{page.Since, h.isShortened(&t.meta)}
-		}
-		// After a failover, the next page can come from a member with a shorter history.
-		if page.firstSince = cmp.Or(q.firstSince, page.Since); t.Since > page.firstSince {
-			page.Gaps = overlapping([]Period{{From: page.firstSince, To: t.Since}}, q.Since, q.Until)
-		}
-		if q.Filter == 0 {
-			q.Since, page.Shortened = max(q.Since, page.Since), h.isShortened(&t.meta)
-		} else { // a failure outlasts its segment
-			q.Since = max(q.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
-		}
-		s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: h.isOutdated(t, revision)}
-		if s.behind {
-			t.Gaps = append(t.Gaps, Period{From: max(t.Stamp, page.Since), To: forever})
-		}
-		page.Gaps, page.Counted = append(page.Gaps, overlapping(t.Gaps, q.Since, q.Until)...), overlapping(t.Counted, q.Since, q.Until)
-		if q.Filter != 0 {
-			page.Counted, page.Steps = nil, nil // neither hides a failure
-			err = s.runFilter(&page)
+	f := newFinder(q)
+	for {
+		page, err := read(ctx, &h.file, func(t *txn) (Page, error) { return h.readPage(ctx, t, q, revision, f) })
+		if err != nil || f == nil || f.from == nil {
 			return page, err
 		}
-		page.Entries, err = s.run(ctx)
-		if err == nil && s.bound != nil {
-			page.Entries, page.More = page.Entries[:len(page.Entries)-1], true
+		if err := ctx.Err(); err != nil {
+			return Page{}, err
 		}
+	}
+}
+
+// readPage runs a query in one transaction. With a finder, it reads only the next batch, and returns the page so far.
+func (h *History) readPage(ctx context.Context, t *txn, q Query, revision uint64, f *finder) (page Page, err error) {
+	readsFailures := q.Filter == Failed || q.Filter == Latest
+	if !t.Indexed || (readsFailures && !t.HasFailures) {
+		return page, fmt.Errorf("%w until its file has been upgraded; retry", ErrUnreadable)
+	}
+	page.Steps = overlapping(h.steps.allSteps(&t.meta), q.Since, q.Until)
+	if page.Since = h.reach(&t.meta); q.Until < page.Since {
+		return page, &RangeError{page.Since, h.isShortened(&t.meta)}
+	}
+	// After a failover, the next page can come from a member with a shorter history.
+	if page.firstSince = cmp.Or(q.firstSince, page.Since); t.Since > page.firstSince {
+		page.Gaps = overlapping([]Period{{From: page.firstSince, To: t.Since}}, q.Since, q.Until)
+	}
+	if !readsFailures {
+		q.Since, page.Shortened = max(q.Since, page.Since), q.Filter == 0 && h.isShortened(&t.meta)
+	} else { // a failure outlasts its segment
+		q.Since = max(q.Since, h.cfg.Clock.Now().UnixNano()-int64(h.cfg.MaxAge))
+	}
+	s := search{Query: q, txn: t, prefix: q.keyPrefix(), behind: h.isOutdated(t, revision)}
+	if s.behind {
+		t.Gaps = append(t.Gaps, Period{From: max(t.Stamp, page.Since), To: forever})
+	}
+	page.Gaps, page.Counted = append(page.Gaps, overlapping(t.Gaps, q.Since, q.Until)...), overlapping(t.Counted, q.Since, q.Until)
+	if f != nil {
+		err = f.readBatch(&s)
+		page.Entries, page.More = f.entries, f.more
 		return page, err
-	})
+	}
+	if readsFailures {
+		page.Counted, page.Steps = nil, nil // neither hides a failure
+		err = s.runFilter(&page)
+		return page, err
+	}
+	page.Entries, err = s.run(ctx)
+	if err == nil && s.bound != nil {
+		page.Entries, page.More = page.Entries[:len(page.Entries)-1], true
+	}
+	return page, err
 }

@@ -341,6 +341,14 @@ func TestHistoryFiltersHideUnreadableLocks(t *testing.T) {
 					t.Errorf("page = %v with token %q, want the filter and no secret", page, token)
 				}
 			}
+			for _, filter := range []pb.HistoryFilter{0, failed, pb.HistoryFilter_HISTORY_FILTER_LOCKS} {
+				for text, want := range map[string]string{"SECRET": "", "A": "a/1:2 a/2:3", "2": "a/2:3"} {
+					pages, entries := historyPages(ann, &pb.HistoryRequest{Filter: filter, Contains: text, PageSize: 1, Consistency: consistency}, g.Server)
+					if got := summary(entries); got != want || pages[0].GetContains() != text {
+						t.Errorf("search for %q with %v = %v, want %q and the text", text, filter, pages, want)
+					}
+				}
+			}
 			for _, req := range []*pb.HistoryRequest{{Filter: failed, Prefix: "b/"}, {Filter: failed, Name: "b/secret"}, {Filter: latest, Name: "b/secret"}} {
 				req.Consistency = consistency
 				_, err := g.Locks().History(ann, req)
