@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -145,15 +146,22 @@ func (c *Client) HistoryPages(ctx context.Context, name string, opts ...HistoryO
 	switch {
 	case name == "" && !o.isPrefix: // the server would select all locks
 		err = invalid("name", "the lock name is empty; pass the name of a lock")
+	case o.lastPerLock && (o.failed || !o.until.IsZero()):
+		err = invalid("filter", "LastPerLock cannot be combined with Failed or Until; remove one of them")
+	case !utf8.ValidString(o.contains):
+		err = invalid("contains", "the search text is not valid UTF-8; pass a part of a lock's name")
 	case o.maxEntries < 0:
 		err = invalid("max_entries", "MaxEntries is negative; pass 0 for no limit")
 	}
 	if err != nil {
 		return func(yield func(History, error) bool) { yield(History{}, err) }
 	}
-	req := &pb.HistoryRequest{Name: name, Consistency: o.consistency()}
+	req := &pb.HistoryRequest{Name: name, Contains: o.contains, Consistency: o.consistency()}
 	if o.isPrefix {
 		req.Name, req.Prefix = "", name
+	}
+	if o.lastPerLock {
+		req.Filter = pb.HistoryFilter_HISTORY_FILTER_LOCKS
 	}
 	if o.failed {
 		req.Filter = pb.HistoryFilter_HISTORY_FILTER_FAILED
@@ -195,11 +203,8 @@ func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEn
 		req.PageSize, req.PageToken = pageSize, ""
 		for count := 0; ; count += len(h.Entries) {
 			resp, err := invoke(ctx, &c.conns, (*connection).locks, pb.LockServiceClient.History, req)
-			if err != nil && toError(err).Code == codes.Unimplemented {
-				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to keep a lock history; upgrade it"}
-			}
-			if err == nil && resp.GetFilter() != req.GetFilter() {
-				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to list failed locks; upgrade it"}
+			if feature := missingHistoryFeature(req, resp, err); feature != "" {
+				err = &Error{Reason: reason.NoHistory, Code: codes.Unimplemented, Message: "the server or its leader is too old to " + feature + "; upgrade it"}
 			}
 			if err != nil {
 				yield(History{}, err)
@@ -215,6 +220,27 @@ func (c *Client) historyPages(ctx context.Context, req *pb.HistoryRequest, maxEn
 			}
 		}
 	}
+}
+
+// missingHistoryFeature returns what a call's result shows the server to be too old for, or "".
+func missingHistoryFeature(req *pb.HistoryRequest, resp *pb.HistoryResponse, err error) string {
+	const lastPerLock = "list the last hold of each lock"
+	wantsLocks := req.GetFilter() == pb.HistoryFilter_HISTORY_FILTER_LOCKS
+	switch {
+	case err != nil && toError(err).Code == codes.Unimplemented:
+		return "keep a lock history"
+	case err != nil && wantsLocks && toError(err).Field == "filter":
+		return lastPerLock
+	case err != nil:
+		return ""
+	case resp.GetContains() != req.GetContains():
+		return "search the history by part of a name"
+	case resp.GetFilter() == req.GetFilter():
+		return ""
+	case wantsLocks:
+		return lastPerLock
+	}
+	return "list failed locks"
 }
 
 // cut drops the entries after the first n, and the closed periods from there on. It reports whether

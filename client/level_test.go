@@ -79,7 +79,7 @@ func example(t *testing.T, d protoreflect.MessageDescriptor) proto.Message {
 	for _, m := range []proto.Message{
 		&pb.AbandonRequest{}, &pb.AcquireRequest{}, &pb.ExplainRequest{}, &pb.HealthRequest{}, &pb.HistoryRequest{}, &pb.KeepAliveRequest{},
 		&pb.ForceReleaseRequest{}, &pb.ListRequest{}, &pb.RecallRequest{}, &pb.ReleaseRequest{}, &pb.SetMetadataRequest{}, &pb.WhoAmIRequest{},
-		&pb.RevokeRequest{}, &pb.ListLeasesRequest{}, &pb.ExpectationsRequest{},
+		&pb.RevokeRequest{}, &pb.ListLeasesRequest{}, &pb.ExpectationsRequest{}, &pb.ContentionRequest{},
 	} {
 		if m.ProtoReflect().Descriptor() == d {
 			return m
@@ -355,8 +355,10 @@ func TestIgnoredFiltersGiveNoWrongAnswer(t *testing.T) {
 				t.Errorf("LeasesOf(%q) yielded %v, %v; want no leases", filter, l, err)
 			}
 		}
-		if h, err := c.History(t.Context(), "", AsPrefix(), Failed()); !errors.Is(err, ErrNoHistory) {
-			t.Errorf("History with Failed = %v, %v; want ErrNoHistory", h.Entries, err)
+		for name, filter := range map[string]HistoryOption{"Failed": Failed(), "Search": Search("x"), "LastPerLock": LastPerLock()} {
+			if h, err := c.History(t.Context(), "", AsPrefix(), filter); !errors.Is(err, ErrNoHistory) {
+				t.Errorf("History with %s = %v, %v; want ErrNoHistory", name, h.Entries, err)
+			}
 		}
 	})
 }

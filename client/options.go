@@ -55,7 +55,7 @@ type (
 	LeaseTryAcquireOption interface{ leaseTryAcquire(*acquireOptions) }
 	// GrantOption is an option for Client.Grant and Admin.Grant.
 	GrantOption interface{ grant(*grantOptions) }
-	// ReadOption is an option for Client.Get, Client.HistoryAt, Admin.Lease and Admin.Leases.
+	// ReadOption is an option for Client.Get, Client.HistoryAt, Client.Contention, Admin.Lease and Admin.Leases.
 	ReadOption interface{ read(*readOptions) }
 	// ListOption is an option for Client.List.
 	ListOption interface{ list(*listOptions) }
@@ -272,6 +272,8 @@ type historyOptions struct {
 	maxEntries   int
 	isPrefix     bool
 	failed       bool
+	lastPerLock  bool
+	contains     string
 }
 
 type historyOption func(*historyOptions)
@@ -292,6 +294,18 @@ func AsPrefix() HistoryOption { return historyOption(func(o *historyOptions) { o
 // from a failed outcome with the next success, and from a lost hold with the next grant. History.Since
 // is then the time from which the result is complete. Failed cannot be combined with Until.
 func Failed() HistoryOption { return historyOption(func(o *historyOptions) { o.failed = true }) }
+
+// Search selects the locks whose names contain text, in any case. Use it with AsPrefix. The server
+// reads every name under the prefix in the period. An older server causes ErrNoHistory.
+func Search(text string) HistoryOption {
+	return historyOption(func(o *historyOptions) { o.contains = text })
+}
+
+// LastPerLock selects one entry for each lock: its most recent hold, ended or not, or else its most
+// recent wait. It cannot be combined with Until or Failed. An older server causes ErrNoHistory.
+func LastPerLock() HistoryOption {
+	return historyOption(func(o *historyOptions) { o.lastPerLock = true })
+}
 
 // MaxEntries cuts the result after its oldest n entries; 0 means no limit. History.NextSince
 // reports the cut. So that a caller can always continue, the result includes every entry that was

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -18,16 +19,22 @@ type historyFlags struct {
 	remote
 	since, until, at cmdline.TimeFlag
 	limit            int
+	contains         string
 	prefix, failed   bool
+	last             bool
 }
 
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use: "history NAME | PREFIX/ | (--at TIME | --failed) [PREFIX]", Short: "Show who held and waited for a lock in the past", Args: f.check,
+		Use:   "history NAME | PREFIX/ | (--contains TEXT | --at TIME | --failed) [PREFIX]",
+		Short: "Show who held and waited for a lock in the past", Args: f.check,
 		Long: `List the holds, waits and closed periods of a lock, oldest first. A name that
 ends in / selects all locks under it. With --at, show who held and who waited
 for each lock under PREFIX at that time, and which locks were closed.
+
+If you know only a part of the name, use --contains. If that selects too much,
+add --last for one row per lock.
 
 With --failed, show the failures under PREFIX: the locks whose last outcome is
 a failure, those that were lost and not granted again, and the groups of
@@ -45,6 +52,7 @@ A TIME covers its whole second, minute or day. It is local, unless it ends in a
 zone such as UTC, +0100 or Europe/Berlin.`,
 		Example: `  distlock lock history orders/42 --since 1h
   distlock lock history orders/ --since yesterday
+  distlock lock history --contains invoice --since 1d
   distlock lock history --at 03:12 orders/
   distlock lock history --failed jobs/`,
 		PreRun: f.warnAboutTimes,
@@ -55,13 +63,15 @@ zone such as UTC, +0100 or Europe/Berlin.`,
 			return f.show(cmd, c, args)
 		}),
 	}
-	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --at, --failed or a trailing /")
+	cmd.Flags().BoolVar(&f.prefix, "prefix", false, "treat NAME as a prefix; implied by --contains, --at, --failed or a trailing /")
+	cmd.Flags().StringVar(&f.contains, "contains", "", "show only locks whose names contain `TEXT`, in any case")
+	cmd.Flags().BoolVar(&f.last, "last", false, "show only each lock's most recent hold, or else its most recent wait")
 	cmd.Flags().BoolVar(&f.failed, "failed", false, "show only what is failing or was lost, and has not recovered")
 	cmd.Flags().Var(&f.since, "since", "omit what ended before `TIME`")
 	cmd.Flags().Var(&f.until, "until", "omit what began after `TIME`")
 	cmd.Flags().Var(&f.at, "at", "show the holders and waiters at `TIME`")
 	cmd.Flags().IntVar(&f.limit, "limit", 10000, "stop after `N` entries; 0 for no limit")
-	for _, flag := range []string{"since", "until", "at", "limit"} {
+	for _, flag := range []string{"since", "until", "at", "limit", "contains"} {
 		cmdline.CompleteFlag(cmd, flag)
 	}
 	return f.addRead(cmd, output.WideFormats)
@@ -74,17 +84,25 @@ func (f *historyFlags) check(cmd *cobra.Command, args []string) error {
 			return cmdline.Usage("the time is split into several arguments: quote them, as in '%s %s'", t.Text, args[i])
 		}
 	}
+	if f.last && (f.failed || f.at.Text != "" || f.until.Text != "") {
+		return cmdline.Usage("--last cannot be combined with --failed, --at or --until: it shows each lock's most recent hold")
+	}
 	if f.failed {
 		return f.checkFailed(cmd, args)
 	}
+	return f.checkPeriod(cmd, args)
+}
+
+func (f *historyFlags) checkPeriod(cmd *cobra.Command, args []string) error {
+	needsName := !f.prefix && f.contains == ""
 	switch {
 	case f.limit < 0:
 		return cmdline.Usage("--limit must be 0 or more, got %d", f.limit)
-	case f.at.Text == "" && len(args) == 0 && !f.prefix:
-		return cmdline.Usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks")
+	case f.at.Text == "" && len(args) == 0 && needsName:
+		return cmdline.Usage("NAME is missing: name a lock, or use --at TIME or --prefix to see all locks, or --contains TEXT to search")
 	case f.at.Text == "" && f.until.Text != "" && f.since.First.After(f.until.Last):
 		return cmdline.Usage("--since (%s) is after --until (%s): give --since the earlier time", f.since.Describe(), cmdline.LocalTime(f.until.Last))
-	case f.at.Text == "" && f.prefix:
+	case f.at.Text == "" && !needsName:
 	case f.at.Text == "":
 		return cmdline.ExactArgs("NAME")(cmd, args)
 	case f.since.Text != "" || f.until.Text != "" || cmd.Flags().Changed("limit"):
@@ -107,22 +125,14 @@ func (f *historyFlags) warnAboutTimes(*cobra.Command, []string) {
 func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string) error {
 	name, isInstant := cmdline.OptionalArg(args), f.at.Text != ""
 	if !cmd.Flags().Changed("prefix") {
-		f.prefix = isInstant || strings.HasSuffix(name, "/")
+		f.prefix = isInstant || f.contains != "" || strings.HasSuffix(name, "/")
 	}
 	span, limit := cmdline.TimeSpan{First: f.since.First, Last: f.until.Last}, f.limit
 	if isInstant {
 		span, limit = f.at.TimeSpan, 0
 	}
-	var out historyPrinter = &historyDocument{w: cmd.OutOrStdout(), isYAML: f.Format == "yaml"}
-	isWide := f.Format == "wide"
-	isTable := isWide || f.Format == "table"
-	switch {
-	case !isTable:
-	case isInstant:
-		out = &historyTable{w: cmd.OutOrStdout(), view: instantView{span}, isWide: isWide}
-	default:
-		out = &historyTable{w: cmd.OutOrStdout(), view: periodView{name, f.prefix, time.Now()}, isWide: isWide}
-	}
+	out := f.printer(cmd.OutOrStdout(), name)
+	_, isTable := out.(*historyTable)
 
 	var last historyResult
 	wasClosed := false
@@ -144,13 +154,24 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	if err := out.finish(last); err != nil {
 		return err
 	}
-	if last.count == 0 && !wasClosed && !f.prefix && isTable {
-		f.suggestPrefix(cmd.Context(), c, name, span)
+	if last.count == 0 && !wasClosed && !isInstant && isTable {
+		f.suggestOtherLocks(cmd.Context(), c, name, span)
 	}
 	if isTable && !isInstant && !f.prefix {
 		showRefusalsDuring(cmd, c, name, span, f.readOptions())
 	}
 	return nil
+}
+
+func (f *historyFlags) printer(w io.Writer, name string) historyPrinter {
+	isWide := f.Format == "wide"
+	switch {
+	case !isWide && f.Format != "table":
+		return &historyDocument{w: w, isYAML: f.Format == "yaml"}
+	case f.at.Text != "":
+		return &historyTable{w: w, view: instantView{f.at.TimeSpan}, isWide: isWide}
+	}
+	return &historyTable{w: w, view: periodView{name: name, contains: f.contains, isPrefix: f.prefix, now: time.Now()}, isWide: isWide}
 }
 
 // showRefusalsDuring adds a lock's refusals if they overlap a period, because they leave no entry.
@@ -166,7 +187,10 @@ func showRefusalsDuring(cmd *cobra.Command, c *client.Client, name string, span 
 }
 
 func (f *historyFlags) options(span cmdline.TimeSpan, limit int, isPrefix bool) []client.HistoryOption {
-	opts := []client.HistoryOption{client.Since(span.First), client.Until(span.Last), client.MaxEntries(limit)}
+	opts := []client.HistoryOption{client.Since(span.First), client.Until(span.Last), client.MaxEntries(limit), client.Search(f.contains)}
+	if f.last {
+		opts = append(opts, client.LastPerLock())
+	}
 	if isPrefix {
 		opts = append(opts, client.AsPrefix())
 	}
@@ -176,10 +200,15 @@ func (f *historyFlags) options(span cmdline.TimeSpan, limit int, isPrefix bool) 
 	return opts
 }
 
-// suggestPrefix prints a hint if a name without entries would have some as a prefix.
-func (f *historyFlags) suggestPrefix(ctx context.Context, c *client.Client, name string, span cmdline.TimeSpan) {
+// suggestOtherLocks prints how to widen a name or prefix that has no entries.
+func (f *historyFlags) suggestOtherLocks(ctx context.Context, c *client.Client, name string, span cmdline.TimeSpan) {
+	if name == "" || f.contains != "" {
+		return
+	}
 	h, err := c.History(ctx, name, f.options(span, 1, true)...)
 	if err == nil && len(h.Entries) > 0 {
 		cmdline.Notify("other locks begin with %q, such as %q; add --prefix to include them", name, h.Entries[0].Name)
+		return
 	}
+	suggestSearch(name)
 }

@@ -51,7 +51,7 @@ func (f *historyFlags) showFailed(cmd *cobra.Command, c *client.Client, name str
 			return err
 		}
 	}
-	r.groups = slices.DeleteFunc(r.groups, func(g groupView) bool { return g.Failing+g.Unowned == 0 })
+	r.groups = slices.DeleteFunc(r.groups, func(g groupView) bool { return g.Failing+g.Unowned == 0 || !containsInAnyCase(g.Name, f.contains) })
 	return f.Print(cmd.OutOrStdout(), r, func(w io.Writer) { r.show(w, name, f.Format == "wide") })
 }
 

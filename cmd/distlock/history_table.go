@@ -130,6 +130,7 @@ func (t *historyTable) columns() []output.Column {
 // periodView has one section per day and zone, which leaves room for the other columns.
 type periodView struct {
 	name     string
+	contains string
 	isPrefix bool
 	now      time.Time
 }
@@ -153,6 +154,10 @@ func (v periodView) subject() string {
 	switch {
 	case !v.isPrefix:
 		return output.Printable(v.name)
+	case v.contains != "" && v.name == "":
+		return fmt.Sprintf("locks with %q in their names", v.contains)
+	case v.contains != "":
+		return fmt.Sprintf("locks under %s with %q in their names", output.Printable(v.name), v.contains)
 	case v.name == "":
 		return "all locks"
 	}

@@ -166,7 +166,7 @@ func TestShowSlotsRecallsAndSteps(t *testing.T) {
 		{Name: "p/b", Token: 1, Owner: "ann", Slots: []int{0}, GrantedAt: at(30), EndedAt: at(70), Cause: client.CauseReleased, Recall: recall},
 	}, Gaps: []client.HistoryGap{{Since: at(1), Until: at(2), ClockStep: true}}}}
 	var out strings.Builder
-	printParts(&historyTable{w: &out, view: periodView{"p/", true, at(91)}}, r)
+	printParts(&historyTable{w: &out, view: periodView{name: "p/", isPrefix: true, now: at(91)}}, r)
 	r.NextName, r.Gaps = "", nil
 	printParts(&historyTable{w: &out, view: instantView{cmdline.SpanOf(at(60), time.Hour)}}, r)
 	checkText(t, out.String(), `
