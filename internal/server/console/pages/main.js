@@ -11,6 +11,7 @@ import { lock } from './lock.js';
 import { elections, locks } from './locks.js';
 import { overview } from './overview.js';
 import { Pulse } from './pulse.js';
+import { openSearch } from './search-keys.js';
 import { signInPage, tokenNote } from './signin.js';
 import { focusRow } from './table.js';
 import { copyable, mark } from './views.js';
@@ -168,9 +169,11 @@ addEventListener('repaint', paintNow);
 addEventListener('scroll', () => Math.abs(scrollY - paintedScrollY) > 200 && requestAnimationFrame(paintNow), { passive: true }); // lists render only the rows near the viewport
 addEventListener('resize', paint);
 document.addEventListener('visibilitychange', () => document.hidden ? app.live.pause() : app.live.state !== 'denied' && app.live.resume());
+document.querySelector('#search').addEventListener('click', openSearch);
+addEventListener('keydown', e => view.onKey?.(e), { capture: true });
 addEventListener('keydown', e => {
   if (e.target.closest('input, select, dialog') || e.ctrlKey || e.metaKey || e.altKey) return;
-  if (e.key === '/') document.querySelector('.filters input')?.select();
+  if (e.key === '/') openSearch();
   else if (e.key === 'ArrowDown' && !e.target.closest('.list tbody')) focusRow(0);
   else return;
   e.preventDefault();
