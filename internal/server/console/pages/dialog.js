@@ -1,13 +1,16 @@
 // Confirmation and input dialogs.
 
 import { bdi, h, render, visible } from './dom.js';
+import { rememberFocus } from './focus.js';
+import { facts } from './views.js';
 
 /**
  * Opens a modal form and passes its values to run. Each field is [name, label, value, input type].
+ * target has the [label, value] pairs that identify what the action affects.
  * If type is set, the user must type that text, as displayed, to confirm. If run fails, the dialog
  * stays open and shows the error.
  */
-export function openDialog({ title, text, fields = [], type, action, destructive, run }) {
+export function openDialog({ title, target, text, fields = [], type, action, destructive, run }) {
   const errorText = h('p', { role: 'alert' });
   const submit = h('button', { type: 'submit', class: destructive ? 'danger' : 'main', disabled: type !== undefined }, action);
   const typed = type !== undefined && h('label', {}, h('span', {}, 'Type ', h('code', {}, bdi(type)), ' to confirm'),
@@ -26,10 +29,14 @@ export function openDialog({ title, text, fields = [], type, action, destructive
         submit.disabled = false;
       }
     },
-  }, h('h2', { id: 'asked' }, title), text && h('p', {}, text),
+  }, h('h2', { id: 'asked' }, title), target && facts(target), text && h('p', {}, text),
   fields.map(([name, label, value, kind = 'text']) => h('label', {}, h('span', {}, label), h('input', { name, type: kind, value, autocomplete: 'off', spellcheck: 'false' }))),
   typed, errorText, h('footer', {}, h('button', { type: 'button', onclick: close }, 'Cancel'), submit)));
-  box.addEventListener('close', () => box.remove());
+  const restoreFocus = rememberFocus();
+  box.addEventListener('close', () => {
+    box.remove();
+    restoreFocus();
+  });
   document.body.append(box);
   box.showModal();
 }

@@ -2,6 +2,8 @@
 // render patches the document where it differs. This preserves focus, selection and scroll
 // position, and a view never has to track what it displayed before.
 
+import { rememberFocus } from './focus.js';
+
 // Matches Hidden in internal/escape. \p{C} covers control characters and bidirectional overrides.
 const hiddenPattern = String.raw`(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800\ufffc\u{13441}\u{13442}\u{16fe4}\u{1d159}]`;
 export const hidden = new RegExp(hiddenPattern, 'u');
@@ -68,7 +70,17 @@ function nodes(children, unsafe = inText, path = '') {
 
 /** Patches the children of parent to match the given ones. */
 export function render(parent, ...children) {
+  const restoreFocus = rememberFocus();
   patchChildren(parent, nodes(children));
+  restoreFocus();
+}
+
+/** Returns the node in draft that a node in root would be patched to match. @type {(node: Node, root: Node, draft: Node) => Node | undefined} */
+export function counterpart(node, root, draft) {
+  if (node === root) return draft;
+  const parent = counterpart(node.parentNode, root, draft);
+  const [id] = [...byIdentity(node.parentNode.childNodes)].find(([, sibling]) => sibling === node);
+  return parent && byIdentity(parent.childNodes).get(id);
 }
 
 /** Indexes siblings by tag and key, or by tag and position if they have no key. @type {(siblings: Iterable<Node>) => Map<string, Node>} */
@@ -101,6 +113,7 @@ function patch(have, want) {
     if (have.data !== want.data) have.data = want.data;
     return;
   }
+  if (have === document.activeElement && have.tabIndex < 0) want.tabIndex = -1; // set by rememberFocus
   for (const { name } of [...have.attributes]) if (!want.hasAttribute(name)) have.removeAttribute(name);
   for (const { name, value } of want.attributes) {
     if (name === 'style') {

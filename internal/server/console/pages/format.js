@@ -1,6 +1,6 @@
 // Formats times and commands as the command line does.
 
-import { bdi, h, hidden } from './dom.js';
+import { bdi, h, hidden, visible } from './dom.js';
 
 const units = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, 'µs': 1e-3, ns: 1e-6 };
 
@@ -60,6 +60,21 @@ export const outcomeText = ({ succeeded, detail }) => [succeeded ? 'succeeded' :
 export function nameList(names, all = names.length) {
   const shown = names.slice(0, 10);
   return [shown.map((name, i) => [i > 0 && ', ', bdi(name)]), all > shown.length && ` and ${count(all - shown.length)} more`];
+}
+
+/** Shows a name in a table cell. If it does not fit, it loses its middle, because a service's pods differ only at the end. @type {(name: string) => Node} */
+export function elided(name) {
+  const [, start, end] = visible(name).match(/^(.{8,}?)(.{6}(?::\d+)?)$/u) ?? [];
+  if (!start) return bdi(name);
+  const node = h('bdi', { class: 'elided' }, h('span', {}, start), h('span', {}, end));
+  node.style.setProperty('--end', `${end.length + 2}ch`); // letters can be wider than 1ch
+  return node;
+}
+
+/** Like elided, but on up to two lines. @type {(name: string) => Node} */
+export function halved(name) {
+  const start = [...visible(name)], end = start.splice(start.length >> 1);
+  return h('bdi', { class: 'halved' }, h('span', {}, start.join('')), h('span', {}, h('span', { dir: 'auto' }, end.join(''))));
 }
 
 /** Quotes any text for YAML, which has JSON's escapes. It also escapes hidden characters. @type {(text: string) => string} */

@@ -4,6 +4,7 @@ import { change } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h } from './dom.js';
 import { nameList, plural } from './format.js';
+import { ownerFacts } from './views.js';
 
 /**
  * @typedef {{principal: string, may: (verb: string, name: string) => boolean}} Caller
@@ -13,11 +14,11 @@ import { nameList, plural } from './format.js';
 /**
  * Returns the buttons for a hold, or else a refusal that names the missing right.
  * @param {Caller} app
- * @param {{name: string, token: number, owner: string, minHold?: boolean}} holder name is the lock's
+ * @param {{name: string, token: number, owner: string, principal: string, minHold?: boolean}} holder name is the lock's
  * @param {Lease} [lease] the holder's lease, if it has been fetched
  * @returns {{refusal?: Node, recall?: Node, break?: Node}}
  */
-export function holdActions(app, { name, token, owner, minHold }, lease) {
+export function holdActions(app, { name, token, owner, principal, minHold }, lease) {
   const hold = lease?.holds.find(x => x.token === token); // the API truncates a long list of holds
   const also = hold?.locks.map(x => x.name).filter(x => x !== name) ?? [];
   const missing = [name, ...also].find(x => !app.may('force', x));
@@ -26,17 +27,17 @@ export function holdActions(app, { name, token, owner, minHold }, lease) {
   }
   const otherLocksNote = () => also.length ? [` It will also lose ${plural(also.length, 'other lock')} in the same hold: `, nameList(also), '.']
     : !hold && ' It will also lose any other locks in the same hold.';
-  const who = () => owner ? bdi(owner) : 'The holder';
+  const target = () => [...ownerFacts({ owner, principal }), ['Token', String(token)]];
   const by = app.principal;
   const askRecall = () => openDialog({
-    title: ['Recall ', bdi(name)], action: 'Recall',
-    text: [who(), ' will be asked to release the lock, and will lose it if it does not do so in time.', otherLocksNote()],
+    title: ['Recall ', bdi(name)], target: target(), action: 'Recall',
+    text: ['This holder will be asked to release the lock, and will lose it if it does not do so in time.', otherLocksNote()],
     fields: [['within', 'Time allowed for the release', '30s'], ['reason', 'Reason, shown to the holder', '']],
     run: values => change('locks/recall', { name, token, by, ...values }),
   });
   const askBreak = () => openDialog({
-    title: ['Break the hold on ', bdi(name)], action: 'Break', type: name, destructive: true,
-    text: [who(), ' will lose the lock immediately, even if it is still using it.',
+    title: ['Break the hold on ', bdi(name)], target: target(), action: 'Break', type: name, destructive: true,
+    text: ['This holder will lose the lock immediately, even if it is still using it.',
       ' Only a guard at the resource can stop its late writes.', otherLocksNote(), minHold && ' The break also opens the closed lock.'],
     fields: [['reason', 'Reason, shown to the holder', '']],
     run: ({ reason }) => change('locks/force-release', { name, token, by, reason }),

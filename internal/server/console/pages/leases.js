@@ -7,7 +7,7 @@ import { section } from './lock.js';
 import { orderOf } from './order.js';
 import { table } from './table.js';
 import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
-import { containing, facts, filters, mark, metadata, more, emptyState, ownerLink, remaining, to, ownerFlags } from './views.js';
+import { containing, facts, filters, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
 
 /** The latest listing. It is reused for other filters, unless there are so many leases that the server must filter them. */
 let cache = {};
@@ -47,9 +47,9 @@ export function leases(app, filter) {
           all.length >= maxLeases && ', list truncated: filter by owner or principal')),
         filters('leases', filter, [['search', 'Search', 'part of an owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
-          label: 'Leases', items, order, key: l => String(l.leaseId),
+          label: 'Leases', layout: 'leases', items, order, key: l => String(l.leaseId),
           columns: [['Lease', 'id', 'id'], ['Owner', 'who', 'owner'], ['TTL left', 'ttl'], ['Holds', 'number', 'holds'], ['Waiting', 'number', 'waiting']],
-          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerLink(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
+          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerCell(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
         }) : failure ? emptyState('Unavailable', failure.message) : reading ? emptyState('Loading leases')
           : emptyState(all.length ? 'No matching leases' : 'No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
       ];
@@ -123,10 +123,12 @@ function revokeAction(app, lease, names) {
   const leaseId = lease.leaseId;
   const unlisted = lease.holdCount - lease.holds.length; // each of these holds has at least one lock
   const all = names.length + unlisted;
+  const tokens = lease.holds.map(hold => String(hold.token));
   return h('p', { class: 'actions' }, h('button', {
     type: 'button', class: 'danger',
     onclick: () => openDialog({
       title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
+      target: [...ownerFacts(lease), tokens.length > 0 && [lease.holdCount > 1 ? 'Tokens' : 'Token', nameList(tokens, lease.holdCount)]],
       text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
       run: () => change('leases/revoke', { leaseId, by: app.principal }),
     }),

@@ -55,6 +55,7 @@ export function focusRow(row, height = rowHeight()) {
   if (!body) return;
   const y = body.getBoundingClientRect().top + row * height;
   if (y < 2 * height || y > innerHeight - 3 * height) scrollBy({ top: y - innerHeight / 2, behavior: 'instant' });
-  dispatchEvent(new Event('repaint')); // renders the new viewport synchronously
-  document.querySelector(`[data-row="${row}"] a`)?.focus({ preventScroll: true });
+  const link = () => document.querySelector(`[data-row="${row}"] a`);
+  if (!link()) dispatchEvent(new Event('repaint')); // renders the new viewport synchronously, which may also reorder the rows
+  link()?.focus({ preventScroll: true });
 }

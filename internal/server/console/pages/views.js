@@ -2,7 +2,7 @@
 
 import { serverNow } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { count, milliseconds, short } from './format.js';
+import { count, elided, milliseconds, short } from './format.js';
 
 /** URLs of the views. They are fragments, so the server needs no routes for them. */
 export const to = {
@@ -22,6 +22,19 @@ export function address(view, filter) {
 export const ownerLink = ({ owner, principal }) =>
   owner ? h('a', { href: to.locks({ owner }), title: visible(owner) }, bdi(owner))
     : principal ? h('a', { href: to.locks({ principal }) }, bdi(principal)) : h('span', { class: 'quiet' }, 'no owner');
+
+/** Like ownerLink, for a table cell, which cannot wrap. @type {(party: {owner?: string, principal?: string}) => Node} */
+export function ownerCell(party) {
+  const link = ownerLink(party), name = party.owner || party.principal;
+  if (!name) return link;
+  link.ariaLabel = visible(name); // a screen reader would split the name in two
+  link.replaceChildren(elided(name));
+  return link;
+}
+
+/** Returns the facts that identify a client in a dialog. @type {(party: {owner?: string, principal?: string}) => unknown[]} */
+export const ownerFacts = ({ owner, principal }) =>
+  [['Owner', owner ? bdi(owner) : 'none'], principal && principal !== 'anonymous' && ['Principal', bdi(principal)]];
 
 /** Marks a holder or waiter whose lease has ended. @type {(party: {leaseEnded?: boolean}) => unknown} */
 export const endedLabel = ({ leaseEnded }) => leaseEnded && h('span', { class: 'quiet' }, ' (lease ended)');

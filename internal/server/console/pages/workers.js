@@ -1,13 +1,13 @@
 // The list of workers, and how they have divided their items.
 
 import { bdi, h } from './dom.js';
-import { command, count, plural } from './format.js';
+import { command, count, elided, plural } from './format.js';
 import { Groups, failingIn, unownedIn } from './groups.js';
 import { orderOf } from './order.js';
 import { badge } from './outcome.js';
 import { Poll } from './poll.js';
 import { table } from './table.js';
-import { emptyState, filters, loadingState, mark, ownerLink, to } from './views.js';
+import { emptyState, filters, loadingState, mark, ownerCell, to } from './views.js';
 
 /** @import { Group, Row } from './groups.js' */
 
@@ -28,8 +28,8 @@ function summary(group) {
 
 /** @param {Row} row */
 const cells = row => [
-  h('a', { href: to.lease(row.leaseId) }, row.leaseId), bdi(row.group),
-  [ownerLink(row), row.listed === undefined && h('span', { class: 'quiet' }, ' (not a member)'),
+  h('a', { href: to.lease(row.leaseId) }, row.leaseId), elided(row.group),
+  [ownerCell(row), row.listed === undefined && h('span', { class: 'quiet' }, ' (not a member)'),
     row.failing > 0 && h('div', { class: 'failing' }, badge('failed'), mark('lost', `${count(row.failing)} failing`), ' ',
       bdi([...row.errors].sort().join(', ')))],
   count(row.holds), count(row.waiting),
