@@ -1,6 +1,7 @@
 package history
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -15,13 +16,10 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-var (
-	holds     = flag.Int("holds", 100_000, "the number of holds in BenchmarkQuery")
-	lockCount = flag.Int("locks", 10_000, "the number of lock names in BenchmarkQuery")
-	busyEvery = flag.Int("busy-every", 100, "every nth hold in BenchmarkQuery is on the busy lock")
-)
+var holds = flag.Int("holds", 100_000, "the number of holds in each benchmark")
 
-// BenchmarkQuery records one day of holds on many locks, one of which is busy, and reads them.
+// BenchmarkQuery records one day of holds on 10,000 locks, and reads them. Every hundredth hold is
+// on one busy lock.
 func BenchmarkQuery(b *testing.B) {
 	const day = int64(24 * time.Hour)
 	h, began, random := New(), now()-day, rand.New(rand.NewPCG(1, 1))
@@ -32,8 +30,8 @@ func BenchmarkQuery(b *testing.B) {
 	defer h.Close(b.Context())
 	var events []machine.Event
 	for i := range *holds {
-		name, stamp := numbered(random.IntN(*lockCount)), began+day/int64(*holds)*int64(i)
-		if i%*busyEvery == 0 {
+		name, stamp := numbered(random.IntN(10_000)), began+day/int64(*holds)*int64(i)
+		if i%100 == 0 {
 			name = "busy"
 		}
 		token := fence.Token(i + 1)
@@ -57,8 +55,6 @@ func BenchmarkQuery(b *testing.B) {
 		{"one lock's day", Query{Name: "orders/42", Since: began, Until: forever}},
 		{"a busy lock's day", Query{Name: "busy", Since: began, Until: forever}},
 		{"all locks at noon", Query{Since: began + day/2 + 1, Until: began + day/2 + 1, Instant: true}},
-		{"a search without a match", Query{Contains: "none", Filter: Locks, Since: began, Until: forever}},
-		{"a search for a busy lock", Query{Contains: "usy", Filter: Locks, Since: began, Until: forever}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			entries := 0
@@ -80,4 +76,53 @@ func BenchmarkQuery(b *testing.B) {
 			b.ReportMetric(float64(h.Status().Bytes)/float64(*holds), "file-bytes/hold")
 		})
 	}
+}
+
+// BenchmarkSearch measures the searches that have to read every entry.
+func BenchmarkSearch(b *testing.B) {
+	for _, c := range []struct {
+		name string
+		lock func(batch, i int) string
+	}{
+		{"distinct names", func(batch, i int) string { return fmt.Sprintf("orders/%05d-%d", i, batch) }},
+		{"one lock", func(int, int) string { return "orders/00000-0" }},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			h := historyWithHolds(b, c.lock)
+			for b.Loop() {
+				page, err := h.Query(b.Context(), Query{Contains: "S/00000-0", Filter: Locks, Until: forever, Limit: 100})
+				if err != nil || len(page.Entries) != 1 {
+					b.Fatalf("search = %d entries, %v, want 1", len(page.Entries), err)
+				}
+			}
+		})
+	}
+}
+
+// historyWithHolds writes entries directly, which is much faster than recording their events.
+func historyWithHolds(b *testing.B, lock func(batch, i int) string) *History {
+	const batchSize = 20_000
+	f := file{cfg: Config{
+		Path: filepath.Join(b.TempDir(), "history.db"), MaxAge: 168 * time.Hour, MaxBytes: 1 << 40,
+		Clock: clockwork.NewRealClock(), Logger: zap.NewNop(), DiskSpace: func() (uint64, uint64) { return 0, 0 },
+	}}
+	err := f.open()
+	e := Entry{Holder: Holder{Owner: "billing-1:4711", Principal: "cert:billing"}, Cause: machine.EndReleased, End: now() + int64(time.Hour)}
+	for batch := 0; batch < *holds/batchSize && err == nil; batch++ {
+		err = f.update(func(t *txn) (err error) {
+			for i := 0; i < batchSize && err == nil; i++ {
+				e.Name, e.Token, e.Start, e.Granted, e.End = lock(batch, i), e.Token+1, e.End, e.End, e.End+1
+				err = t.putEnded(&e)
+			}
+			return err
+		})
+	}
+	if err != nil {
+		b.Fatal(err)
+	}
+	f.close()
+	h := New()
+	h.Start(f.cfg, func() {})
+	b.Cleanup(func() { h.Close(context.Background()) })
+	return h
 }
