@@ -1,5 +1,6 @@
 // The entry point: routing, painting, and the state that all views share.
 
+import { Aim } from './aim.js';
 import { read, signIn, signedIn } from './api.js';
 import { cluster } from './cluster.js';
 import { openDialog } from './dialog.js';
@@ -32,6 +33,7 @@ const app = {
   paint,
 };
 const signInForm = signInPage(authenticate, paint);
+const aim = new Aim(document.querySelector('main'), paint);
 app.live = new Live(paint);
 app.pulse = new Pulse(onStatus, () => app.may('admin', ''));
 
@@ -57,11 +59,11 @@ function paintNow() {
   due = 0;
   render(document.querySelector('nav.menu'), menu.map(([name, text]) => h('a', { href: `#/${name}`, 'aria-current': (parentView[shown] ?? shown) === name && 'page' }, text)));
   const verdict = verdictOf(app.pulse);
-  render(document.querySelector('#state'), state(verdict));
-  render(document.querySelector('#notice'), healthNotice(verdict), staleNotice());
+  aim.renderAbove(document.querySelector('#state'), state(verdict));
+  aim.renderAbove(document.querySelector('#notice'), healthNotice(verdict), staleNotice());
   document.body.classList.toggle('old', shown === 'cluster' ? Boolean(app.pulse.failure) : app.live.state === 'lost');
   if (app.live.state === 'denied' && shown !== 'cluster') paintSignIn();
-  else render(document.querySelector('main'), view.render());
+  else aim.render(view.render());
   render(document.querySelector('#command'), view.command
     ? copyable(view.command)
     : h('p', {}, 'No equivalent command: a shell cannot pass text that contains a NUL byte or ends with a newline.'));

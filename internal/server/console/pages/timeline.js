@@ -2,7 +2,7 @@
 
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { command, count, milliseconds, outcomeText, plural, short } from './format.js';
+import { command, count, halved, milliseconds, outcomeText, plural, short } from './format.js';
 import { latestHolds } from './outcome.js';
 import { Period } from './period.js';
 import { address } from './views.js';
@@ -157,7 +157,7 @@ export class Timeline {
     return [
       h('div', { class: 'chart' },
         h('div', { 'aria-hidden': 'true' }, rows.map(({ name, isOwner, height }) =>
-          h('div', { class: 'owner', tall: height }, isOwner ? h('span', { title: visible(name) }, bdi(name)) : h('span', { class: 'quiet' }, name)))),
+          h('div', { class: 'owner', tall: height }, isOwner ? h('span', { title: visible(name) }, halved(name)) : h('span', { class: 'quiet' }, name)))),
         h('div', { class: 'axis', 'aria-hidden': 'true' }, ticks(from, to).map(([time, text]) =>
           h('span', { 'left%': x(time) }, h('time', { datetime: new Date(time).toISOString() }, text)))),
         h('div', {

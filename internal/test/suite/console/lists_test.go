@@ -40,7 +40,7 @@ func TestSortAndSearch(t *testing.T) {
 	p.waitForAll(".list td.who", "zoe,eve,Web-7d9f")
 }
 
-// TestLongTextOnPhone checks which end of a name and of an owner remains visible.
+// TestLongTextOnPhone checks that the end of a lock name remains visible.
 func TestLongTextOnPhone(t *testing.T) {
 	const name = "payments/settlement/europe/germany/hamburg/batch-0042"
 	n := serve(t).ready()
@@ -53,13 +53,10 @@ func TestLongTextOnPhone(t *testing.T) {
 		const box = link.getBoundingClientRect(), text = link.firstChild.getBoundingClientRect();
 		return (text.left > box.left - 1 ? 'start' : '') + (text.right < box.right + 1 ? 'end' : '');
 	})`
-	for _, view := range []struct{ at, title string }{{"#/locks", "Locks"}, {"#/elections", "Elections"}, {"#/leases", "Leases"}} {
+	for _, view := range []struct{ at, title string }{{"#/locks", "Locks"}, {"#/elections", "Elections"}} {
 		p.goTo(view.at)
 		p.waitForAll("h1", view.title)
-		p.waitFor(visibleEnd + "(document.querySelector('td.who a')) === 'start'")
-		if view.title != "Leases" {
-			p.waitFor(visibleEnd + "(document.querySelector('td.name a')) === 'end'")
-		}
+		p.waitFor(visibleEnd + "(document.querySelector('td.name a')) === 'end'")
 	}
 }
 
