@@ -11,10 +11,22 @@ type layer struct {
 	share   int           // relative share of the budget
 	minTime time.Duration // a shorter run would find nothing
 	command string        // run by bash; $TIME is replaced with the duration
+	pkg     string        // the packages whose tests it runs
+	reads   []string      // git pathspecs of the files that it needs besides Go sources and the package's testdata
+}
+
+// partOf returns the layer's time when a budget is divided among some layers.
+func (l layer) partOf(budget time.Duration, among []layer) time.Duration {
+	shares := 0
+	for _, other := range among {
+		shares += other.share
+	}
+	return max(budget*time.Duration(l.share)/time.Duration(shares), l.minTime).Round(time.Second)
 }
 
 func test(name string, share int, minTime time.Duration, pkg, pattern string) layer {
-	return layer{name, share, minTime, "go test -tags full ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"}
+	command := "go test -tags full ./" + pkg + " -run '^(" + pattern + ")$' -count=1 -timeout 0 -v -args -explore $TIME"
+	return layer{name: name, share: share, minTime: minTime, command: command, pkg: pkg}
 }
 
 // delayedResponses returns the layer that delays single responses to a client in another language.
@@ -22,7 +34,15 @@ func test(name string, share int, minTime time.Duration, pkg, pattern string) la
 func delayedResponses(language, build, flags string) layer {
 	l := test("believe "+language, 4, time.Minute, "client/conformance", "TestDelayedResponses")
 	l.command = build + l.command + " " + flags
+	l.reads = clientFiles[strings.TrimSuffix(language, " unary")]
 	return l
+}
+
+var clientFiles = map[string][]string{
+	"python":     {"client/python"},
+	"asyncio":    {"client/python"},
+	"typescript": {"client/typescript"},
+	"java":       {"client/java/pom.xml", "client/java/.mvn", "client/java/core"},
 }
 
 // pythonProgram returns the flag that selects one of the Python client's programs.
@@ -45,7 +65,10 @@ const buildJava = "mvn -B -ntp -q -f client/java -pl core test-compile " +
 // layers lists every exploration.
 var layers = append([]layer{
 	// First, check that the tests can find bugs at all.
-	{"planted bugs", 20, 2 * time.Minute, "go run ./internal/test/cmd/mutants -within $TIME"},
+	{
+		name: "planted bugs", share: 20, minTime: 2 * time.Minute, command: "go run ./internal/test/cmd/mutants -within $TIME",
+		pkg: "...", reads: []string{"*/testdata/*", "client/conformance"},
+	},
 	// In virtual time: seeds replay exactly.
 	test("simulation", 20, time.Minute, "internal/test/suite/simulation", "TestSeeds"),
 	test("simulation five", 8, time.Minute, "internal/test/suite/simulation", "TestFiveMembers"),
@@ -54,6 +77,7 @@ var layers = append([]layer{
 	test("ending leases", 2, 10*time.Second, "lease/machine", "TestEndingLeases"),
 	test("manager", 4, 10*time.Second, "lease", "TestChaos|TestDeadHolderExpiresInBoundedTime|TestWheelMatchesList"),
 	test("recorder", 2, 10*time.Second, "internal/server/history", "TestHistoryMatchesOracle"),
+	test("contention", 1, 10*time.Second, "internal/server/contention", "TestProfileMatchesNaiveComputation"),
 	test("policies", 2, 10*time.Second, "internal/server/auth", "TestPolicyMatchesModel"),
 	test("refusals", 1, 10*time.Second, "internal/server", "TestUnauthorizedRequestsAreCheap"),
 	test("files", 4, time.Minute, "internal/server/replica", "TestEveryPrefixOfTheLog|TestFlippedBitsAreNeverServed"),
@@ -78,7 +102,7 @@ var layers = append([]layer{
 	test("history", 6, time.Minute, "internal/test/suite/faults", "TestHistoryMatchesOracle"),
 	test("soak", 8, 3*time.Minute, "internal/test/suite/faults", "TestSoak"),
 	test("hostile", 8, 5*time.Minute, "internal/test/suite/faults", "TestAttacks|TestAttackHTTP"),
-	{"upgrade", 3, 3 * time.Minute, "make upgrade-test"},
+	{name: "upgrade", share: 3, minTime: 3 * time.Minute, command: "make upgrade-test", pkg: "internal/test/suite/faults", reads: []string{"Makefile"}},
 }, fuzzers()...)
 
 // fuzzers returns a layer for every fuzz test.
@@ -91,7 +115,8 @@ func fuzzers() (list []layer) {
 		"transport FuzzAcquireRequest", "transport FuzzRequests",
 	} {
 		pkg, name, _ := strings.Cut(f, " ")
-		list = append(list, layer{"fuzz " + name, 1, 10 * time.Second, "go test -tags full ./" + pkg + " -run '^$' -fuzz '^" + name + "$' -fuzztime $TIME"})
+		command := "go test -tags full ./" + pkg + " -run '^$' -fuzz '^" + name + "$' -fuzztime $TIME"
+		list = append(list, layer{name: "fuzz " + name, share: 1, minTime: 10 * time.Second, command: command, pkg: pkg})
 	}
 	return list
 }

@@ -1,16 +1,14 @@
-// Command explorer runs the explorations one after another, each for its share of a time
-// budget. If none fails, it records the run for the git tree that it tested:
+// Command explorer runs the explorations one after another, each for its share of a time budget:
 //
 //	go run ./internal/test/cmd/explorer -budget 2h
 //
-// The record is a git note on the tree (refs/notes/explored), and a release requires one. With
-// -check, the command only reports whether the tree has a record.
+// It records each layer's success for the files that the layer builds or reads, and skips the
+// layers that have already passed on them. The records are git notes (refs/notes/explored), and a
+// release requires one for every layer. With -check, the command only reports whether they exist.
 package main
 
 import (
 	"bytes"
-	"cmp"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -18,23 +16,24 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
 
-// minBudget is the smallest budget for which a run is recorded.
-const minBudget = 2 * time.Hour
-
-const notes = "--ref=explored"
+// releaseBudget is the budget that a release requires.
+const releaseBudget = 2 * time.Hour
 
 func main() {
-	budget := flag.Duration("budget", minBudget, "total time for all layers")
-	match := flag.String("run", "", "run only the layers whose name matches this regular expression")
-	check := flag.Bool("check", false, "only report whether this tree has a recorded run")
+	budget := flag.Duration("budget", releaseBudget, "total time for all layers")
+	match := flag.String("run", "", "run only the layers whose name matches this regular expression, even if they have passed")
+	check := flag.Bool("check", false, "only report whether every layer has passed on these files")
 	flag.Parse()
-	err := checkRecord()
-	if !*check {
-		err = run(*budget, *match)
+	var err error
+	if *check {
+		err = checkRecords(layers)
+	} else {
+		err = run(layers, *budget, *match)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "explorer:", err)
@@ -42,47 +41,53 @@ func main() {
 	}
 }
 
-func run(budget time.Duration, match string) error {
+func run(all []layer, budget time.Duration, match string) error {
 	pattern, err := regexp.Compile(match)
 	if err != nil {
 		return err
 	}
-	var chosen []layer
-	shares := 0
-	for _, l := range layers {
-		if pattern.MatchString(l.name) {
-			chosen, shares = append(chosen, l), shares+l.share
-		}
-	}
+	chosen := slices.DeleteFunc(slices.Clone(all), func(l layer) bool { return !pattern.MatchString(l.name) })
 	if len(chosen) == 0 {
 		return fmt.Errorf("no layer matches %q", match)
 	}
-	tree, err := cleanTree()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "explorer: this run will not be recorded:", err)
-	}
-	var record strings.Builder
-	out := io.MultiWriter(os.Stdout, &record)
 	failed := 0
 	for _, l := range chosen {
-		part := max(budget*time.Duration(l.share)/time.Duration(shares), l.minTime).Round(time.Second)
-		fmt.Printf("== %s, for %v\n", l.name, part)
-		began := time.Now()
-		log, err := l.explore(part)
-		state := "no failure"
-		if err != nil {
+		if !l.runAndRecord(l.partOf(budget, chosen), match == "") {
 			failed++
-			state = fmt.Sprintf("FAILED (%v), see %s", err, log)
 		}
-		fmt.Fprintf(out, "%-18s %8v  %s\n", l.name, time.Since(began).Round(time.Second), state)
 	}
-	switch {
-	case failed > 0:
+	if failed > 0 {
 		return fmt.Errorf("%d of %d layers failed", failed, len(chosen))
-	case tree == "" || len(chosen) < len(layers) || budget < minBudget:
-		return nil
 	}
-	return git(nil, "notes", notes, "add", "-f", "-m", record.String(), tree)
+	return nil
+}
+
+// runAndRecord reports whether the layer has passed.
+func (l layer) runAndRecord(part time.Duration, maySkip bool) bool {
+	before, err := l.record()
+	if maySkip && err == nil && before.passed() >= part {
+		fmt.Printf("%-18s %8s  has already passed on these files\n", l.name, "-")
+		return true
+	}
+	fmt.Printf("== %s, for %v\n", l.name, part)
+	began := time.Now()
+	log, failure := l.explore(part)
+	state := "no failure"
+	if failure != nil {
+		state = fmt.Sprintf("FAILED (%v), see %s", failure, log)
+	}
+	fmt.Printf("%-18s %8v  %s\n", l.name, time.Since(began).Round(time.Second), state)
+	after, err := l.record()
+	if err == nil && after != before {
+		err = fmt.Errorf("the files of %s changed meanwhile", l.name)
+	}
+	if err == nil {
+		err = before.save(part, failure == nil)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "explorer: this result is not recorded:", err)
+	}
+	return failure == nil
 }
 
 // explore runs the layer and returns the path of its log file.
@@ -134,38 +139,4 @@ func (r *replayCollector) Write(p []byte) (int, error) {
 		}
 		r.rest = rest
 	}
-}
-
-// cleanTree returns the ID of HEAD's tree. It fails if there are uncommitted changes.
-func cleanTree() (string, error) {
-	var changed, tree strings.Builder
-	if err := errors.Join(git(&changed, "status", "--porcelain"), git(&tree, "rev-parse", "HEAD^{tree}")); err != nil {
-		return "", err
-	}
-	if changed.Len() > 0 {
-		return "", errors.New("there are uncommitted changes")
-	}
-	return strings.TrimSpace(tree.String()), nil
-}
-
-// checkRecord returns an error unless the tree has a recorded run.
-func checkRecord() error {
-	tree, err := cleanTree()
-	if err != nil {
-		return err
-	}
-	if err := git(os.Stdout, "notes", notes, "show", tree); err != nil {
-		return fmt.Errorf("tree %.12s has no recorded run: run make explore BUDGET=%v", tree, minBudget)
-	}
-	return nil
-}
-
-func git(out io.Writer, args ...string) error {
-	cmd := exec.Command("git", args...)
-	var stderr strings.Builder
-	cmd.Stdout, cmd.Stderr = out, &stderr
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("git %s: %s", args[0], cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))
-	}
-	return nil
 }
