@@ -49,11 +49,12 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: .ci/run
 
-  # This job skips the Kubernetes suite, which the next one runs.
+  # This job skips the Kubernetes suite, which the next one runs. A push or pull request runs only its short part.
   integration:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    env:
+      COMPLETE: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag' }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     container:
       image: buildpack-deps:bookworm-scm
       options: --privileged --init
@@ -77,6 +78,9 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: .ci/install buildah dbus gunicorn haproxy iproute2 lintian man-db nginx-light qemu-user-static rpm spin systemd systemd-container
       - run: make integration
+        if: env.COMPLETE == 'true'
+      - run: make integration-short
+        if: env.COMPLETE != 'true'
 
   kubernetes:
     runs-on: ubuntu-24.04
