@@ -203,7 +203,7 @@ function summary(total) {
 function mainCause({ holders: [holder], noHolder, unknownHolder }) {
   const quiet = (text, title) => h('span', { class: 'quiet', title }, text);
   return [
-    [holder?.name ? elided(holder.name) : quiet('no owner'), holder?.waited],
+    [holder?.name ? h('span', { title: visible(holder.name) }, elided(holder.name)) : quiet('no owner'), holder?.waited],
     [quiet('no holder', 'A lock-delay, a minimum hold time, or a first waiter that needed another lock'), noHolder],
     [quiet('unknown holder', 'The history has a gap, or only counted the holds'), unknownHolder],
   ].sort((a, b) => milliseconds(b[1]) - milliseconds(a[1]))[0];

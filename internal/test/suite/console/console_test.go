@@ -869,7 +869,7 @@ func (p *page) checkAccessibility(what string) {
 	}
 	for _, width := range []int64{360, 1280} {
 		for _, dark := range []bool{false, true} {
-			p.size(width, 800)
+			p.size(width, 900)
 			p.setDark(dark)
 			p.waitFor("dispatchEvent(new Event('repaint'))") // charts adapt to the width
 			if width > 360 {
