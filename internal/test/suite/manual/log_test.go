@@ -21,7 +21,7 @@ var serverPackages = []string{
 	"internal/server/replica/logstore", "internal/server/replica/peer", "internal/server", "internal/tlsfiles", "internal/userfile",
 }
 
-// TestWarningsAreDocumented checks that docs/dev/log-messages.md says what to do about every warning
+// TestWarningsAreDocumented checks that docs/log-messages.md says what to do about every warning
 // and error, and lists no message that is never logged. A table row may list several messages,
 // separated by <br>.
 func TestWarningsAreDocumented(t *testing.T) {
@@ -37,14 +37,14 @@ func TestWarningsAreDocumented(t *testing.T) {
 			}
 		}
 	}
-	page := read(t, "docs", "dev", "log-messages.md")
+	page := read(t, "docs", "log-messages.md")
 	var listed []string
 	for _, row := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\| .{20}").FindAllStringSubmatch(page, -1) {
 		listed = append(listed, strings.Split(row[1], "`<br>`")...)
 	}
 	for _, message := range listed {
 		if logged[message] == "" {
-			t.Errorf("docs/dev/log-messages.md lists %q, which is never logged", message)
+			t.Errorf("docs/log-messages.md lists %q, which is never logged", message)
 		}
 	}
 	warnings := 0
@@ -54,7 +54,7 @@ func TestWarningsAreDocumented(t *testing.T) {
 		}
 		warnings++
 		if !slices.Contains(listed, message) {
-			t.Errorf("docs/dev/log-messages.md does not say what to do about %q", message)
+			t.Errorf("docs/log-messages.md does not say what to do about %q", message)
 		}
 	}
 	if warnings < 20 {
