@@ -14,40 +14,18 @@ import (
 
 // measure starts both servers and a copy of the program for each, and returns the program's rows.
 func (p program) measure(ctx context.Context, o *options, d time.Duration) ([]languageRow, error) {
-	dir, err := dataDir()
+	servers, err := startDurableServers(ctx, o.builds[0])
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir)
-	ports, err := freePorts(3)
-	if err != nil {
-		return nil, err
-	}
-	grpcPort, httpPort, redisPort := ports[0], ports[1], ports[2]
-	distlockPort := grpcPort
+	defer servers.stop()
+	addresses := [2]string{servers.grpc, servers.redis}
 	if p.http {
-		distlockPort = httpPort
+		addresses[0] = servers.http
 	}
 	var drivers [2]*driver
-	for i, s := range []struct {
-		system string
-		port   int
-		args   []string
-	}{
-		{"distlock", distlockPort, slices.Concat([]string{o.builds[0].path, "--run-async", "--address", "127.0.0.1", "--port", fmt.Sprint(grpcPort),
-			"--http-address", loopback(httpPort), "--data-dir", dir + "/distlock"}, o.builds[0].flags)},
-		{"redis", redisPort, []string{"redis-server", "--bind", "127.0.0.1", "--port", fmt.Sprint(redisPort),
-			"--dir", dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}},
-	} {
-		server, err := startProcess(s.args)
-		if err != nil {
-			return nil, err
-		}
-		defer server.kill()
-		if err := waitUntil(ctx, listens(s.port), server); err != nil {
-			return nil, fmt.Errorf("starting %s: %w", s.system, err)
-		}
-		if drivers[i], err = startDriver(s.system, slices.Concat(p.args, []string{s.system, loopback(s.port)})); err != nil {
+	for i, system := range []string{"distlock", "redis"} {
+		if drivers[i], err = startDriver(system, slices.Concat(p.args, []string{system, addresses[i]})); err != nil {
 			return nil, err
 		}
 		defer drivers[i].kill()
@@ -105,18 +83,25 @@ func startDriver(system string, args []string) (*driver, error) {
 	return d, err
 }
 
-// run returns how many pairs the callers complete. It kills the program if that fails, or overruns by a minute.
+// run returns how many pairs the callers complete.
 func (d *driver) run(ctx context.Context, callers int, duration time.Duration) (pairs int, err error) {
+	err = d.exchange(ctx, duration, fmt.Sprint(callers, duration.Milliseconds()), &pairs)
+	return pairs, err
+}
+
+// exchange sends a line and scans the response. It kills the program if that fails, or overruns the duration by a minute.
+func (d *driver) exchange(ctx context.Context, duration time.Duration, request string, response any) error {
 	ctx, cancel := context.WithTimeout(ctx, duration+time.Minute)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { d.signal(syscall.SIGKILL) })
 	defer stop()
-	if _, err = fmt.Fprintln(d.stdin, callers, duration.Milliseconds()); err == nil {
-		_, err = fmt.Fscanln(d.stdout, &pairs)
+	_, err := fmt.Fprintln(d.stdin, request)
+	if err == nil {
+		_, err = fmt.Fscanln(d.stdout, response)
 	}
 	if err != nil {
 		d.kill()
-		return 0, fmt.Errorf("program for %s: %w", d.system, errors.Join(ctx.Err(), err, d.exitError()))
+		return fmt.Errorf("program for %s: %w", d.system, errors.Join(ctx.Err(), err, d.exitError()))
 	}
-	return pairs, nil
+	return nil
 }

@@ -32,20 +32,18 @@ var programs = []program{
 	{"Java", "thread", []int{1, 64}, 35 * time.Second, true, []string{"java", "@" + programsDir + "java/pairs/target/options", "compare.Pairs"}},
 }
 
-// buildPrograms checks what measureLanguages needs, and builds the programs.
-func buildPrograms(ctx context.Context, o *options) error {
+// buildPrograms checks what the programs need, and runs build.sh with args.
+func buildPrograms(ctx context.Context, o *options, args ...string) error {
 	err := cmp.Or(
 		require(o.builds[0].path, "run make build"),
 		require(programsDir+"build.sh", "run compare in the repository's root"),
 		require("redis-server", "put it on your PATH"),
-		require("python3", "install it with its venv module"),
-		require("npm", "install Node.js 20 with npm"),
-		require("mvn", "install JDK 17 with Maven"))
+		require("python3", "install it with its venv module"))
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(os.Stderr, "building the Python, TypeScript and Java programs")
-	cmd := exec.CommandContext(ctx, programsDir+"build.sh")
+	fmt.Fprintln(os.Stderr, "building the client programs")
+	cmd := exec.CommandContext(ctx, programsDir+"build.sh", args...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", cmd.Path, err)
@@ -53,11 +51,17 @@ func buildPrograms(ctx context.Context, o *options) error {
 	return nil
 }
 
+func aboutPrograms(o *options, d time.Duration) string {
+	return fmt.Sprintf("%s, medians of %s of %v, Redis %s", aboutMachine(), counted(o.rounds, "round"), d, version("redis-server", "--version"))
+}
+
 // measureLanguages runs the language comparison with the first distlock binary.
 func measureLanguages(ctx context.Context, o *options) (languageReport, error) {
 	d := cmp.Or(o.duration, time.Second)
-	r := languageReport{HasJournal: dataFileSystem().hasJournal, About: fmt.Sprintf("%s, medians of %s of %v, Redis %s",
-		aboutMachine(), counted(o.rounds, "round"), d, version("redis-server", "--version"))}
+	r := languageReport{HasJournal: dataFileSystem().hasJournal, About: aboutPrograms(o, d)}
+	if err := cmp.Or(require("npm", "install Node.js 20 with npm"), require("mvn", "install JDK 17 with Maven")); err != nil {
+		return r, err
+	}
 	if err := buildPrograms(ctx, o); err != nil {
 		return r, err
 	}

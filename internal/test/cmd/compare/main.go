@@ -12,6 +12,9 @@
 // The language comparison runs the Python, TypeScript and Java clients beside a Redis lock in the same language. Both servers
 // sync every write. It builds and lints its programs first, and must run in the repository's root.
 //
+// The arrival comparison has the same setup, for Python's threads only. Requests arrive at random, whether or not earlier
+// ones have finished (an open loop), and compete for a few locks. In each round, all clients get the same schedule.
+//
 // The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
 // settings. Package slowdisk delays every fsync and fdatasync, as network storage would. Each system is warmed up, and
 // then the systems take turns in every round. Clients connect to the leader, and create their sessions (leases)
@@ -130,11 +133,12 @@ func parseFlags() *options {
 		kinds:        holderKinds,
 		ttls:         survivalTTLs,
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, faults, survival, crowd or capacity")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, arrivals, faults, survival, crowd or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
-	flag.DurationVar(&o.duration, "duration", 0, "length of each measurement (default 3s per round for cluster, 1s for languages; 6s for single, 20s for faults)")
+	flag.DurationVar(&o.duration, "duration", 0,
+		"length of each measurement (default 3s per round for cluster, 1s for languages, 5s for arrivals; 6s for single, 20s for faults)")
 	flag.Func("distlock", "distlock binary as `'[NAME=]PATH [SERVER FLAGS]'`; repeat it to compare binaries in clusters", o.addBuild)
 	subsetFlag("systems", &o.systems)
 	subsetFlag("faults", &o.faults)
@@ -223,8 +227,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single", "languages", "faults", "survival", "crowd", "capacity"}, o.only):
-		return errors.New("-only must be cluster, single, languages, faults, survival, crowd or capacity")
+	case !slices.Contains([]string{"", "cluster", "single", "languages", "arrivals", "faults", "survival", "crowd", "capacity"}, o.only):
+		return errors.New("-only must be cluster, single, languages, arrivals, faults, survival, crowd or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -267,36 +271,27 @@ func compare(ctx context.Context, o *options) error {
 			return err
 		}
 	}
-	if selected("cluster") {
-		if err := produce(ctx, o, "cluster", measureClusters); err != nil {
-			return err
-		}
-	}
-	if selected("single") {
-		if err := produce(ctx, o, "single", measureSingle); err != nil {
-			return err
-		}
-	}
-	if selected("languages") {
-		if err := produce(ctx, o, "languages", measureLanguages); err != nil {
-			return err
-		}
-	}
-	if selected("faults") {
-		if err := produce(ctx, o, "faults", measureFaults); err != nil {
-			return err
-		}
-	}
-	if selected("survival") {
-		if err := produceSurvival(ctx, o); err != nil {
-			return err
-		}
-	}
 	if o.only == "capacity" {
 		return produce(ctx, o, "capacity", measureCapacities)
 	}
-	if selected("crowd") {
-		return produce(ctx, o, "crowd", measureCrowds)
+	for _, c := range []struct {
+		name string
+		run  func() error
+	}{
+		{"cluster", func() error { return produce(ctx, o, "cluster", measureClusters) }},
+		{"single", func() error { return produce(ctx, o, "single", measureSingle) }},
+		{"languages", func() error { return produce(ctx, o, "languages", measureLanguages) }},
+		{"arrivals", func() error { return produce(ctx, o, "arrivals", measureArrivals) }},
+		{"faults", func() error { return produce(ctx, o, "faults", measureFaults) }},
+		{"survival", func() error { return produceSurvival(ctx, o) }},
+		{"crowd", func() error { return produce(ctx, o, "crowd", measureCrowds) }},
+	} {
+		if !selected(c.name) {
+			continue
+		}
+		if err := c.run(); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the programs of the language comparison against this checkout's clients, and lints them.
+# Builds the programs of the language comparison against this checkout's clients, and lints them. "build.sh python" skips the other languages.
 set -eu
 cd "$(dirname "$0")"
 client=$(cd ../../../../../client && pwd)
@@ -9,9 +9,11 @@ export PIP_DISABLE_PIP_VERSION_CHECK=1 npm_config_audit=false npm_config_fund=fa
 	cd python
 	test -d .venv || python3 -m venv .venv
 	.venv/bin/pip install -q -r requirements.txt -e "$client/python"
-	.venv/bin/ruff check --no-cache --quiet pairs.py holder.py
-	.venv/bin/mypy --strict --cache-dir .venv/mypy --no-error-summary pairs.py holder.py
+	.venv/bin/ruff check --no-cache --quiet arrivals.py pairs.py holder.py
+	.venv/bin/mypy --strict --cache-dir .venv/mypy --no-error-summary arrivals.py pairs.py holder.py
 )
+
+test "${1:-}" != python || exit 0
 
 (cd "$client/typescript" && node build.mjs)
 (
