@@ -196,7 +196,7 @@ func (o *runOptions) checkReplace(cmd *cobra.Command) error {
 	words := cmdline.RawArgs(cmd)
 	words = words[:max(len(words)-len(o.argv), 0)]
 	switch next := slices.Index(words, "--replace") + 1; {
-	case next > 0 && next < len(words) && cmdline.IsDuration(words[next]): // pflag parsed it as a lock name
+	case next > 0 && next < len(words) && isLikelyGrace(words[next]): // pflag parsed it as a lock name
 		return cmdline.Usage("--replace takes its duration after '=': use --replace=%s; if that is a lock name, put it before --replace", words[next])
 	case o.nonblock:
 		return cmdline.Usage("--replace and --nonblock cannot be combined")
@@ -208,6 +208,11 @@ func (o *runOptions) checkReplace(cmd *cobra.Command) error {
 		return cmdline.Usage("--wait must be longer than the %v that --replace gives the holder's command to exit", o.replace)
 	}
 	return nil
+}
+
+// isLikelyGrace reports whether the word after --replace was meant as its value. Weeks and years, such as 1w, are lock names.
+func isLikelyGrace(word string) bool {
+	return cmdline.IsDuration(word) && !strings.ContainsAny(word, "wy")
 }
 
 // parseSignal parses a flag value such as USR1, SIGUSR1 or 10.

@@ -14,7 +14,7 @@ import (
 const Day = 24 * time.Hour
 
 // Pattern is the documented syntax, for schemas. Parse also accepts a sign, ".5h" and "0", as Go does.
-const Pattern = `^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h|d))+$`
+const Pattern = `^([0-9]+(\.[0-9]+)?(ns|us|µs|ms|s|m|h|d|w|y))+$`
 
 // ErrSyntax is the error of Parse.
 var ErrSyntax = errors.New("must be a duration such as 500ms, 30s, 1h30m or 7d")
@@ -22,32 +22,47 @@ var ErrSyntax = errors.New("must be a duration such as 500ms, 30s, 1h30m or 7d")
 var (
 	documented = regexp.MustCompile(Pattern)
 	term       = regexp.MustCompile(`[0-9.]+[^0-9.]+`)
+	hoursIn    = map[byte]time.Duration{'d': 24, 'w': 7 * 24, 'y': 365 * 24}
+	asHours    = strings.NewReplacer("d", "h", "w", "h", "y", "h")
 )
 
 // IsDocumented reports whether text matches Pattern.
 func IsDocumented(text string) bool { return documented.MatchString(text) }
 
-// Parse is time.ParseDuration with the additional unit d, as in "7d" or "1d12h".
+// Parse is time.ParseDuration with the additional units d, w (7d) and y (365d), as in "1d12h" or "2w".
 func Parse(text string) (time.Duration, error) {
-	// Read each day as an hour, and then add the other 23 hours.
-	d, err := time.ParseDuration(strings.ReplaceAll(text, "d", "h"))
+	// Expectation files may follow weeks with a separate duration, as in "1w+2h" or "1w0".
+	if before, after, hasWeeks := strings.Cut(text, "w"); hasWeeks {
+		weeks, weeksErr := parseTerms(before + "w")
+		rest, restErr := parseTerms(after)
+		if weeksErr == nil && restErr == nil && weeks >= 0 && rest >= 0 && weeks <= math.MaxInt64-rest {
+			return weeks + rest, nil
+		}
+	}
+	return parseTerms(text)
+}
+
+// parseTerms reads each day, week or year as an hour, and then adds its other hours.
+func parseTerms(text string) (time.Duration, error) {
+	d, err := time.ParseDuration(asHours.Replace(text))
 	if err != nil {
 		return 0, ErrSyntax
 	}
-	var daysAsHours time.Duration
 	for _, t := range term.FindAllString(text, -1) {
-		if number, isDays := strings.CutSuffix(t, "d"); isDays {
-			hours, _ := time.ParseDuration(number + "h") // it is part of the valid text
-			daysAsHours += hours
+		hours, isLong := hoursIn[t[len(t)-1]]
+		if !isLong {
+			continue
 		}
+		counted, _ := time.ParseDuration(asHours.Replace(t)) // it is part of the valid text
+		if counted > (math.MaxInt64-d.Abs())/(hours-1) {
+			return 0, ErrSyntax
+		}
+		if d < 0 {
+			counted = -counted
+		}
+		d += (hours - 1) * counted
 	}
-	if daysAsHours > (math.MaxInt64-d.Abs())/23 {
-		return 0, ErrSyntax
-	}
-	if d < 0 {
-		return d - 23*daysAsHours, nil
-	}
-	return d + 23*daysAsHours, nil
+	return d, nil
 }
 
 // IsBareNumber reports whether text has no unit.

@@ -9,10 +9,8 @@
 package expect
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -188,7 +186,8 @@ func (e *Expectation) parseRules(fields map[string]*yaml.Node) (err error) {
 		if value == nil {
 			continue
 		}
-		if *rule.limit = parseLimit(value.Value); value.Kind != yaml.ScalarNode || *rule.limit < time.Second {
+		*rule.limit, err = duration.Parse(value.Value)
+		if err != nil || value.Kind != yaml.ScalarNode || *rule.limit < time.Second {
 			return yamlfile.Wrong(value, "%s must be a duration of at least 1s, such as 90s, 26h or 8d, got %s", rule.key, yamlfile.Shown(value))
 		}
 	}
@@ -208,20 +207,6 @@ func (e *Expectation) parseRules(fields map[string]*yaml.Node) (err error) {
 		e.RefusedAtMost, err = parsePercent(value)
 	}
 	return err
-}
-
-// parseLimit reads a duration that may begin with weeks, as in "1w" or "1w2h". It returns 0 for a mistake.
-func parseLimit(text string) time.Duration {
-	weeks, rest, hasWeeks := strings.Cut(text, "w")
-	if !hasWeeks {
-		weeks, rest = "0", text
-	}
-	weeksAsDays, weeksErr := duration.Parse(weeks + "d")
-	limit, restErr := duration.Parse(cmp.Or(rest, "0"))
-	if weeksErr != nil || restErr != nil || !duration.IsBareNumber(weeks) || weeksAsDays < 0 || limit < 0 || weeksAsDays > (math.MaxInt64-limit)/7 {
-		return 0
-	}
-	return 7*weeksAsDays + limit
 }
 
 func parseName(entry *yaml.Node, fields map[string]*yaml.Node) (kind, name string, err error) {

@@ -17,6 +17,7 @@ func TestRulesAreShownAsWritten(t *testing.T) {
 		"{lock: a, succeeds-every: 31d2h}":                     "succeeds every 31d2h",
 		"{lock: a, succeeds-every: 1w, never-fails: yes}":      "succeeds every 7d, never fails",
 		"{lock: a, succeeds-every: 2w1d2h, during: weekdays}":  "succeeds every 15d2h during Mon-Fri UTC",
+		"{lock: a, succeeds-every: 1y1w}":                      "succeeds every 372d",
 		"{prefix: a, refused-at-most: 0%}":                     "refused at most 0%",
 		`{lock: "“a”", refused-at-most: 0.5 %}`:                "refused at most 0.5%",
 	} {
@@ -47,7 +48,7 @@ func TestMistakesAreExplained(t *testing.T) {
 		"- {lock: a, never-fails: false}":                                "has no rule",
 		"- {lock: a, never-fails: 1h}":                                   "must be true or false",
 		"- {lock: a, succeeds-every: 1 week}":                            "must be a duration",
-		"- {lock: a, succeeds-every: 1h1w}":                              "must be a duration",
+		"- {lock: a, succeeds-every: 1w-1h}":                             "must be a duration",
 		"- {lock: a, succeeds-every: 99999w}":                            "must be a duration",
 		"- {lock: a, succeeds-every: 1h, during: Mon-Fri Berlin}":        "such as Mon-Fri 08:00-18:00 Europe/Berlin",
 		"- {lock: a, succeeds-every: 1h, during: Mon Europe/Bonn}":       `"Europe/Bonn" is not a time zone`,

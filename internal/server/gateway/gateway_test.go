@@ -109,7 +109,7 @@ func TestUnmarshalIsStrict(t *testing.T) {
 		`{"metadata":{"k":"a","k":"b"}}`:         `metadata: duplicate key "k"`,
 		`{"metadata":{"k":1}}`:                   "metadata: must be a string",
 		`{"ttl":"60"}`:                           "ttl: must be a duration like 1m30s",
-		`{"ttl":"1y"}`:                           "ttl: must be a duration like 1m30s",
+		`{"ttl":"1x"}`:                           "ttl: must be a duration like 1m30s",
 		`{"ttl":"+1h"}`:                          "ttl: must be a duration like 1m30s",
 		`{"ttl":".5h"}`:                          "ttl: must be a duration like 1m30s",
 		`{"ttl":"-1h"}`:                          "ttl: must be a duration like 1m30s",

@@ -3,8 +3,6 @@ package cmdline
 import (
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -67,16 +65,11 @@ func (r *retentionFlag) Set(text string) error {
 // LacksUnit reports whether a flag from RetentionVar was set to a positive number without a unit.
 func LacksUnit(flag *pflag.Flag) bool { return flag.Value.(*retentionFlag).lacksUnit }
 
-// LifetimeFlag is a duration that requires a unit, and also accepts whole years, such as 1y.
+// LifetimeFlag is a duration that requires a unit, and is at most pki.MaxTTL.
 type LifetimeFlag time.Duration
 
 // Set implements pflag.Value.
 func (l *LifetimeFlag) Set(text string) error {
-	if number, isYears := strings.CutSuffix(text, "y"); isYears {
-		if years, err := strconv.ParseUint(number, 10, 32); err == nil {
-			text = fmt.Sprintf("%dd", 365*years)
-		}
-	}
 	d, err := duration.Parse(text)
 	tooLong := d > pki.MaxTTL || (err != nil && duration.IsDocumented(text))
 	switch {

@@ -175,7 +175,7 @@ func parseAgo(text string) (time.Duration, bool) {
 	if strings.EqualFold(text, "now") {
 		return 0, true
 	}
-	var ago LifetimeFlag // duration.Parse, and years
+	var ago LifetimeFlag
 	err := ago.Set(strings.TrimSuffix(text, " ago"))
 	return time.Duration(ago), err == nil && ago >= 0
 }

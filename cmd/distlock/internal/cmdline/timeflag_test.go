@@ -18,6 +18,7 @@ func TestParseTime(t *testing.T) {
 	for _, c := range []struct{ zone, now, text, want string }{
 		{"", noon, "90m", "2026-12-26T15:30:00Z 1ns"},
 		{"", noon, "1d12h ago", "2026-12-25T05:00:00Z 1ns"},
+		{"", noon, "1w", "2026-12-19T17:00:00Z 1ns"},
 		{"", noon, "1y", "2025-12-26T17:00:00Z 1ns"},
 		{"", noon, "now", "2026-12-26T17:00:00Z 1ns"},
 		{"", noon, "2026-12-26T03:12:05.5Z", "2026-12-26T03:12:05.5Z 100ms"},
