@@ -123,7 +123,7 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Fail(w, err)
 		}
 	case m == nil:
-		reject(w, http.StatusNotFound, "path", "%.100q is not an API method; see /openapi.json for the list", r.URL.Path)
+		reject(w, http.StatusNotFound, "path", "%.100q is not an API method; %s", r.URL.Path, a.pathAdvice(r))
 	case r.Method != m.verb:
 		w.Header().Set("Allow", m.verb)
 		reject(w, http.StatusMethodNotAllowed, "method", "must be %s, got %.20s", m.verb, r.Method)

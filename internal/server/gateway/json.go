@@ -332,7 +332,7 @@ func fieldOf(d protoreflect.MessageDescriptor, key string) (protoreflect.FieldDe
 	if f := d.Fields().ByTextName(key); f != nil {
 		return nil, fieldErrorf(key, "must be spelled %s", f.JSONName())
 	}
-	return nil, fieldErrorf(fmt.Sprintf("%.100s", key), "unknown field")
+	return nil, fieldErrorf(fmt.Sprintf("%.100s", key), "unknown field%s", fieldAdvice(d, key))
 }
 
 // value reads a single value. fresh is an empty value of the field's type.
