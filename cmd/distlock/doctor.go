@@ -55,6 +55,8 @@ Exit codes:
 			err = r.Print(cmd.OutOrStdout(), report, func(w io.Writer) { showReport(w, report, r.Format == "wide", r.connectionFlags()) })
 			switch {
 			case err != nil:
+			case report.Leader == "" && usesDefaultEndpoint(r.flags):
+				return fmt.Errorf("no leader was found through %s%s", client.DefaultEndpoint, otherServerAdvice)
 			case report.Leader == "":
 				return &cmdline.ExitError{Code: cmdline.ExitFailed}
 			case report.Worst() == doctor.Wrong:

@@ -27,7 +27,7 @@ type historyFlags struct {
 func historyCommand() *cobra.Command {
 	f := &historyFlags{}
 	cmd := &cobra.Command{
-		Use:   "history NAME | PREFIX/ | (--contains TEXT | --at TIME | --failed) [PREFIX]",
+		Use:   "history [NAME | PREFIX]",
 		Short: "Show who held and waited for a lock in the past", Args: f.check,
 		Long: `List the holds, waits and closed periods of a lock, oldest first. A name that
 ends in / selects all locks under it. With --at, show who held and who waited
@@ -154,8 +154,8 @@ func (f *historyFlags) show(cmd *cobra.Command, c *client.Client, args []string)
 	if err := out.finish(last); err != nil {
 		return err
 	}
-	if last.count == 0 && !wasClosed && !isInstant && isTable {
-		f.suggestOtherLocks(cmd.Context(), c, name, span)
+	if last.count == 0 && !wasClosed {
+		f.suggestOtherLocks(cmd.Context(), c, name, span, isTable && !isInstant)
 	}
 	if isTable && !isInstant && !f.prefix {
 		showRefusalsDuring(cmd, c, name, span, f.readOptions())
@@ -201,8 +201,9 @@ func (f *historyFlags) options(span cmdline.TimeSpan, limit int, isPrefix bool) 
 }
 
 // suggestOtherLocks prints how to widen a name or prefix that has no entries.
-func (f *historyFlags) suggestOtherLocks(ctx context.Context, c *client.Client, name string, span cmdline.TimeSpan) {
-	if name == "" || f.contains != "" {
+func (f *historyFlags) suggestOtherLocks(ctx context.Context, c *client.Client, name string, span cmdline.TimeSpan, isPeriodTable bool) {
+	isPattern := f.noteWildcard(ctx, c, name, f.contains)
+	if isPattern || !isPeriodTable || name == "" || f.contains != "" {
 		return
 	}
 	h, err := c.History(ctx, name, f.options(span, 1, true)...)
@@ -210,5 +211,7 @@ func (f *historyFlags) suggestOtherLocks(ctx context.Context, c *client.Client, 
 		cmdline.Notify("other locks begin with %q, such as %q; add --prefix to include them", name, h.Entries[0].Name)
 		return
 	}
-	suggestSearch(name)
+	if !mayMatch(ctx, c, name, "") { // otherwise only the period is empty
+		f.suggestSearch(name)
+	}
 }

@@ -45,6 +45,7 @@ func (f *historyFlags) showFailed(cmd *cobra.Command, c *client.Client, name str
 	if err != nil {
 		return err
 	}
+	f.noteWildcard(cmd.Context(), c, name, f.contains)
 	r := failedResult{historyResult{History: h, sinceTooEarly: !f.since.First.IsZero() && f.since.First.Before(h.Since)}, []groupView{}}
 	if isPrefix {
 		if r.groups, err = f.readGroups(cmd.Context(), c, name); err != nil {

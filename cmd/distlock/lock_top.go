@@ -84,6 +84,7 @@ func (f *topFlags) show(cmd *cobra.Command, c *client.Client, args []string) err
 	if err != nil {
 		return err
 	}
+	f.noteWildcard(cmd.Context(), c, cmdline.OptionalArg(args), "")
 	return f.Print(cmd.OutOrStdout(), profile, func(w io.Writer) {
 		report := topReport{Contention: profile, sinceFlag: f.since.Text, untilFlag: f.until.Text}
 		if f.Format != "wide" {

@@ -52,7 +52,7 @@ func run(args []string) (int, syscall.Signal) {
 	root, out := rootCommand(), &output.Stdout{File: os.Stdout}
 	root.SetArgs(args)
 	root.SetOut(out)
-	err := root.ExecuteContext(context.WithValue(ctx, cmdline.RawArgsKey{}, args))
+	cmd, err := root.ExecuteContextC(context.WithValue(ctx, cmdline.RawArgsKey{}, args))
 	if err == nil {
 		err = out.Err()
 	}
@@ -69,7 +69,7 @@ func run(args []string) (int, syscall.Signal) {
 	var report strings.Builder
 	for _, err := range all {
 		if text := cmdline.ErrorLine(err); text != "" {
-			report.WriteString("distlock: " + text + "\n")
+			report.WriteString("distlock: " + text + endpointAdvice(cmd.Flags(), err) + "\n")
 		}
 	}
 	if report.Len() > 0 {
@@ -105,6 +105,9 @@ takes the same flags; see 'distlock serve --help'.`
 		if before := cmd.Flags().Args(); cmd.HasSubCommands() && len(before) > 0 { // the real mistake is an unknown subcommand
 			return cmdline.NoArgs(cmd, before)
 		}
+		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+			return cmdline.Usage("%w; %s", err, cmdline.FlagAdvice(cmd, unknownFlagName(unknown)))
+		}
 		return cmdline.Usage("%w; see '%s --help'", err, cmd.CommandPath())
 	})
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
@@ -135,6 +138,14 @@ expectations. SIGTERM transfers leadership, and waits for calls to finish.`
 	addGroup(root, "Server", serveCmd, serve.ConfigCommand(), clusterCommand(), certCommand(), policyCommand(), tokenCommand())
 	root.AddCommand(demoCommand(), benchCommand(), kubernetesBootstrapCommand(), versionCommand())
 	return root
+}
+
+// unknownFlagName returns a flag's name. It reads a word after a single dash, as in consul's -dev, as one name.
+func unknownFlagName(err *pflag.NotExistError) string {
+	if word, _, _ := strings.Cut(err.GetSpecifiedShortnames(), "="); len(word) > 2 {
+		return word
+	}
+	return err.GetSpecifiedName()
 }
 
 // addGroup adds commands that the help lists under one heading.

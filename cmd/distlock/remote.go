@@ -7,6 +7,7 @@ import (
 	"io"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,7 +30,8 @@ type remote struct {
 	consistency string
 	flags       *pflag.FlagSet
 
-	warnedExpiry atomic.Int64 // when the token of the last warning expires, in Unix time
+	checkedVariables sync.Once
+	warnedExpiry     atomic.Int64 // when the token of the last warning expires, in Unix time
 }
 
 // add adds the connection flags.
@@ -95,6 +97,11 @@ func (r *remote) dial(opts ...client.Option) (*client.Client, error) {
 	case r.timeout <= 0:
 		return nil, cmdline.Usage("--timeout must be greater than 0, got %v", r.timeout)
 	}
+	r.checkedVariables.Do(func() {
+		if text := ignoredVariable(r.flags); text != "" {
+			cmdline.Notify("warning: %s", text)
+		}
+	})
 	common := []client.Option{client.WithCallTimeout(r.timeout), client.WithOnWarning(r.onClientWarning)}
 	if !r.waitsForServer() {
 		common = append(common, client.WithNoServerTimeout(time.Second))
@@ -115,10 +122,11 @@ func (r *remote) waitsForServer() bool {
 }
 
 // notifyNoServer reports that the client is still looking for a server, at most every 10 seconds.
-func notifyNoServer(w client.Warning) {
+func (r *remote) notifyNoServer(w client.Warning) {
 	now := time.Now()
 	if at := lastNoServerNotice.Load(); w.LeaseID == 0 && errors.Is(w.Err, client.ErrUnavailable) && now.Unix()-at >= 10 && lastNoServerNotice.CompareAndSwap(at, now.Unix()) {
-		cmdline.Notify("waiting for a server: %s", strings.TrimPrefix(strings.TrimPrefix(cmdline.ErrorLine(w.Err), "no server answered in time: "), "no server at "))
+		cause := strings.TrimPrefix(strings.TrimPrefix(cmdline.ErrorLine(w.Err), "no server answered in time: "), "no server at ")
+		cmdline.Notify("waiting for a server: %s%s", cause, endpointAdvice(r.flags, w.Err))
 	}
 }
 

@@ -43,7 +43,7 @@ func (a *access) renewalAdvice() string {
 func (r *remote) onClientWarning(w client.Warning) {
 	switch {
 	case !errors.Is(w.Err, client.ErrTokenExpiring):
-		notifyNoServer(w)
+		r.notifyNoServer(w)
 	case r.warnedExpiry.Swap(w.Deadline.Unix()) == w.Deadline.Unix(): // some commands open several clients
 	case r.access.tokenFile != "" && actions.Available():
 		cmdline.Notify("warning: %v, or use --github-audience instead of the file", w.Err)

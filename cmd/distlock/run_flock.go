@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -12,6 +13,9 @@ import (
 // explainFlockFlag says what to write instead of a flag of flock(1) that run lacks. It passes other errors to the parent command.
 func explainFlockFlag(cmd *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		if cmd.Flags().NArg() > 1 && !slices.Contains(cmdline.RawArgs(cmd), "--") { // the flag belongs to the wrapped command
+			return cmdline.Usage("%w; put -- before the command, as in: distlock run NAME -- CMD ARGS", err)
+		}
 		if advice := flockAdvice(unknown.GetSpecifiedName()); advice != "" {
 			return cmdline.Usage("%w; %s", err, advice)
 		}
@@ -33,4 +37,10 @@ func flockAdvice(flag string) string {
 		return "to fail instead of waiting, use --nonblock"
 	}
 	return ""
+}
+
+// hasOnlyTimeout reports whether the user has typed --timeout, which limits the wait in flock(1), and no flag about waiting.
+func hasOnlyTimeout(flags *pflag.FlagSet) bool {
+	isTyped := cmdline.SourceOf(flags.Lookup("timeout")) == cmdline.FromFlag
+	return isTyped && !slices.ContainsFunc([]string{"wait", "nonblock", "replace"}, flags.Changed)
 }

@@ -42,6 +42,9 @@ func (r *runner) acquire(interrupted context.Context, c *client.Client) (*client
 	if !r.nonblock {
 		background.Go(func() { r.reportWaiting(callCtx, c) })
 	}
+	if hasOnlyTimeout(r.flags) {
+		background.Go(func() { r.explainTimeout(ctx) })
+	}
 	if err == nil {
 		err = r.checkSelfDeadlock(callCtx, c)
 	}
@@ -149,6 +152,16 @@ func (r *runner) reportWaiting(ctx context.Context, c *client.Client) {
 			cmdline.Notify("waiting for %s", text)
 			return
 		}
+	}
+}
+
+// explainTimeout prints a hint once the wait has outlasted --timeout. It leaves reportWaiting time to print
+// first, so that a run that was silent stays silent.
+func (r *runner) explainTimeout(ctx context.Context) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(max(r.timeout, 2*quietWait)):
+		cmdline.Notify("still waiting, because --timeout applies only to a server's response; to limit the wait, use --wait %v", r.timeout)
 	}
 }
 

@@ -55,6 +55,7 @@ After an outage, the command resumes where it stopped. It fails if the cluster
 no longer has the events that it missed.`,
 		Example: `  distlock lock watch orders/`,
 		RunE: r.runReconnecting(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			go r.noteWildcard(cmd.Context(), c, cmdline.OptionalArg(args), "") // a later start would miss events
 			return output.Stream(cmd, &r.Printer, c.Watch(cmd.Context(), cmdline.OptionalArg(args), from), showEvent)
 		}),
 	}

@@ -1,6 +1,6 @@
 // Package cmdline reads what the user types, and tells the user what went wrong. It has the argument
 // checks, the flag types for durations and times, the mapping from environment variables to flags,
-// exit codes, and the queue for standard error. It knows no command.
+// exit codes, and the queue for standard error. Only its suggestions know the commands.
 //
 // It is mostly tested through the commands, by `make test-cli`.
 package cmdline
@@ -21,36 +21,18 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	if cmd.HasSubCommands() {
-		if suggested := suggestCommand(cmd, args[0]); suggested != "" {
+		if suggested := suggestCommand(cmd, args); suggested != "" {
 			return Usage("unknown command %q for %s; did you mean '%s'?", args[0], cmd.CommandPath(), suggested)
+		}
+		if cmd.Name() == "lock" { // etcdctl and consul take a lock name here
+			return Usage("unknown command %q for distlock lock; see 'distlock lock --help', or hold a lock with 'distlock run NAME -- CMD'", args[0])
 		}
 		return Usage("unknown command %q for %s; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())
 	}
+	if cmd.Flags().Lookup("ttl") != nil && IsDuration(args[0]) {
+		return Usage("unexpected argument %q; did you mean --ttl %[1]s?", args[0])
+	}
 	return Usage("unexpected argument %q; see '%s --help'", args[0], cmd.CommandPath())
-}
-
-// suggestCommand returns the command that the user probably meant, or "" if there is none. It
-// prefers an exact match in another group, starting with lock, over a similar name.
-func suggestCommand(cmd *cobra.Command, word string) string {
-	if usual := map[string]string{"list": "ls", "show": "get", "unlock": "release"}[word]; usual != "" {
-		word = usual
-	}
-	lock, _, _ := cmd.Root().Find([]string{"lock"})
-	groups := append([]*cobra.Command{cmd, lock}, cmd.Root().Commands()...)
-	for _, parent := range groups {
-		for _, c := range parent.Commands() {
-			if c.Name() == word {
-				return c.CommandPath()
-			}
-		}
-	}
-	for _, parent := range groups {
-		parent.SuggestionsMinimumDistance = min(len(word)/2, 2)
-		if similar := parent.SuggestionsFor(word); len(similar) > 0 {
-			return parent.CommandPath() + " " + similar[0]
-		}
-	}
-	return ""
 }
 
 // ExactArgs is like cobra.ExactArgs, but its error names the expected arguments.

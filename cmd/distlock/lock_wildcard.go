@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/cmd/distlock/internal/cmdline"
+)
+
+// noteWildcard prints a hint if a prefix or the text of --contains was probably meant as a pattern, and
+// reports whether it did. Names may contain *, so it is silent if a past or present lock matches literally.
+func (r *remote) noteWildcard(ctx context.Context, c *client.Client, prefix, contains string) bool {
+	if !strings.Contains(prefix+contains, "*") || mayMatch(ctx, c, prefix, contains) {
+		return false
+	}
+	cmdline.Notify("* is not a wildcard; %s", r.wildcardAdvice(prefix, contains))
+	return true
+}
+
+// noteWildcardName is noteWildcard for a command that reads one lock.
+func noteWildcardName(ctx context.Context, c *client.Client, name string) {
+	if strings.HasSuffix(name, "*") && !mayMatch(ctx, c, name, "") {
+		cmdline.Notify("* is not a wildcard; to see several locks, use 'distlock lock ls PREFIX'")
+	}
+}
+
+// mayMatch reports whether a past or present lock matches, or the server did not say so in time.
+func mayMatch(ctx context.Context, c *client.Client, prefix, contains string) bool {
+	ctx, cancel := context.WithTimeout(ctx, searchTime)
+	defer cancel()
+	for k, err := range c.List(ctx, prefix, client.Stale()) {
+		if err != nil || containsInAnyCase(k.Name, contains) {
+			return true
+		}
+	}
+	h, err := c.History(ctx, prefix, client.AsPrefix(), client.Search(contains), client.MaxEntries(1), client.Stale())
+	if err != nil { // the server may keep no history
+		return ctx.Err() != nil
+	}
+	return len(h.Entries) > 0
+}
+
+// wildcardAdvice returns the arguments of this command that come closest to a pattern.
+func (r *remote) wildcardAdvice(prefix, contains string) string {
+	prefix, rest, _ := strings.Cut(strings.ReplaceAll(prefix, "/.*", "/*"), "*")
+	parts := strings.Split(strings.ReplaceAll(contains, ".*", "*")+"*"+rest, "*")
+	contains = slices.MaxFunc(parts, func(a, b string) int { return len(a) - len(b) })
+	var words []string
+	if prefix != "" {
+		words = append(words, "the prefix "+cmdline.ShellQuote(prefix))
+	}
+	if contains != "" && r.flags.Lookup("contains") != nil {
+		words = append(words, "--contains "+cmdline.ShellQuote(contains))
+	} else if r.flags.Lookup("prefix") != nil && !strings.HasSuffix(prefix, "/") {
+		words = append(words, "--prefix")
+	}
+	if len(words) == 0 {
+		return "omit the pattern to see all locks"
+	}
+	return "use " + strings.Join(words, " with ") + " instead"
+}
