@@ -18,7 +18,9 @@ func TestParse(t *testing.T) {
 			t.Errorf("Parse(%q) = %v, %v; want %v", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "7", "d", "1dd", "1 d", "7days", "1d12", "1w-1h", "293y", "15250w2d", "1D", "1d-1h", "106752d", "106751d24h", "9999999999d"} {
+	for _, text := range []string{
+		"", "7", "d", "1dd", "1 d", "7days", "1d12", "1w-1h", "293y", "15250w2d", "1D", "1d-1h", "106752d", "106751d24h", "9999999999d",
+	} {
 		if got, err := Parse(text); !errors.Is(err, ErrSyntax) {
 			t.Errorf("Parse(%q) = %v, %v; want ErrSyntax", text, got, err)
 		}
