@@ -113,7 +113,7 @@ var policyCases = []struct {
 	{name: "a fractional cap", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 1.5}]", want: "requests-per-second must be a number"},
 	{name: "a cap too large", text: "bindings: []\ncaps: [{principals: ['*'], requests-per-second: 1000000001}]", want: "requests-per-second must be a number"},
 	{name: "a duration without a unit", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 60}]", want: `max-ttl must be a positive duration such as 500ms, 30s, 1h or 7d, got "60"`},
-	{name: "a duration in weeks", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1w}]", want: "max-ttl must be a positive duration"},
+	{name: "a duration in weeks", text: "bindings: []\ncaps: [{principals: ['*'], max-ttl: 1week}]", want: "max-ttl must be a positive duration"},
 	{name: "a negative duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: -1s}]", want: "max-lock-delay must be a positive duration"},
 	{name: "a zero duration", text: "bindings: []\ncaps: [{principals: ['*'], max-lock-delay: 0s}]", want: "max-lock-delay must be a positive duration", beyondSchema: true},
 	{name: "a zero minimum", text: "bindings: []\ncaps: [{principals: ['*'], max-hold-at-least: 0s}]", want: "must be a positive", beyondSchema: true},

@@ -31,7 +31,7 @@
     {{- else if and $entry.prefix (ne $rule "waits-at-most") }}
       {{- fail (printf "expectations[%d].%s applies to one lock: write lock instead of prefix" $i $rule) }}
     {{- else if eq $rule "never-fails" }}
-    {{- else if not (regexMatch "^([1-9][0-9]{0,7}s|[1-9][0-9]{0,4}([.][0-9]+)?[mhd]|[1-9][0-9]{0,2}w)([0-9]{1,2}[dhms]){0,3}$" (toString $limit)) }}
+    {{- else if not (regexMatch "^([1-9][0-9]{0,7}s|[1-9][0-9]{0,4}([.][0-9]+)?[mhd]|[1-9][0-9]{0,2}w|[1-9]y)([0-9]{1,2}[dhms]){0,3}$" (toString $limit)) }}
       {{- fail (printf "expectations[%d].%s must be a duration such as 90s, 26h or 8d, got %s" $i $rule (toJson $limit)) }}
     {{- end }}
   {{- end }}
