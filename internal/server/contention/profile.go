@@ -99,14 +99,25 @@ func (c *computation) advance(ctx context.Context) (*Profile, error) {
 	return profile, nil
 }
 
+// add processes an entry. A pass that is not the last does only the work that the next one needs.
 func (c *computation) add(span *history.Span) {
+	isFinal := !c.requests.needsAnotherPass()
+	if !isFinal && c.requests.pass == findRepeats {
+		if span.Queued {
+			c.requests.add(span)
+		}
+		return
+	}
 	if span.Name != c.sweep.lock.Name {
-		c.table.addLock(c.sweep.finish())
-		c.table.moveTo(span.Name)
+		lock := c.sweep.finish()
+		if isFinal {
+			c.table.addLock(lock)
+			c.table.moveTo(span.Name)
+		}
 		c.sweep.start(span.Name)
 	}
 	c.sweep.add(span)
-	if span.Token != 0 && span.Granted <= c.scanner.Until {
+	if isFinal && span.Token != 0 && span.Granted <= c.scanner.Until {
 		c.table.addHold(span.Token)
 	}
 }

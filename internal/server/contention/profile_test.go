@@ -58,6 +58,20 @@ func TestRowsSumByTheNextPart(t *testing.T) {
 	}
 }
 
+func TestFamilySumsItsLocks(t *testing.T) {
+	withRig(t, func(r *rig) {
+		for _, name := range append(numbered("order-%d", 11), "order-", "order-eu/1") {
+			r.acquire("web:1", name)
+			r.acquire("mailer", name)
+		}
+		time.Sleep(time.Second)
+		p := r.profile(everything())
+		if rowNames(p) != "order-*" || p.Rows[0].Sums != p.Total.Sums || p.Rows[0].Holders[0] != (Share{"web", 13}) {
+			r.Errorf("rows = %+v, want one with 13 s behind web", p.Rows)
+		}
+	})
+}
+
 func TestRequestCountsOnTheLockThatBlockedIt(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.request(machine.Shared, "reader", "b")

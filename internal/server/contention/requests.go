@@ -47,7 +47,7 @@ func (r *requests) add(wait *history.Span) (counts bool, key requestKey) {
 		return true, 0
 	}
 	if !r.repeated.has(wait.Request) {
-		return true, 0
+		return r.pass == countChosen, 0
 	}
 	key = requestKey(maphash.Comparable(seed, [2]uint64{wait.Request, uint64(wait.Start)}))
 	if r.pass == chooseLocks {

@@ -21,6 +21,7 @@ type table struct {
 	limit  int
 
 	row, family, total tally
+	sumsFamily         bool // the family can have more than one row
 	familyRows         ranking
 	familyLocks        int // how many of the family's rows are single locks
 	rows               ranking
@@ -72,22 +73,28 @@ func (t *table) moveTo(lock string) {
 	}
 	t.endRow()
 	t.row.reset(name, isPrefix)
-	if family, _ := t.nextPart(lock, allSeparators); family != t.family.Name {
+	if family, hasSeparator := t.nextPart(lock, allSeparators); family != t.family.Name {
 		t.endFamily(true)
 		t.family.reset(family, true)
+		isPathRow := isPrefix && family == name
+		t.sumsFamily = hasSeparator && !isPathRow
 	}
 }
 
 func (t *table) addHold(token uint64) {
 	t.row.addHold(token)
-	t.family.addHold(token)
 	t.total.addHold(token)
+	if t.sumsFamily {
+		t.family.addHold(token)
+	}
 }
 
 func (t *table) addLock(lock *tally) {
 	t.row.addLock(lock)
-	t.family.addLock(lock)
 	t.total.addLock(lock)
+	if t.sumsFamily {
+		t.family.addLock(lock)
+	}
 }
 
 func (t *table) endRow() {

@@ -11,7 +11,7 @@ const (
 	maxShares = 3
 	// maxOwners limits the owners that a tally remembers. Beyond it, the tally forgets the half with
 	// the least waiting, so a holder's share can be slightly too low.
-	maxOwners = 16_384
+	maxOwners = 4096
 )
 
 // tally is a Row that is still being summed.
@@ -38,10 +38,13 @@ func emptied[M ~map[K]V, K comparable, V any](m M) M {
 func (t *tally) isEmpty() bool { return t.Waits+t.OlderWaits+t.Holds == 0 }
 
 func (t *tally) addHold(token uint64) {
-	if !t.tokens.has(token) {
+	if t.IsPrefix {
+		if t.tokens.has(token) {
+			return
+		}
 		t.tokens.add(token)
-		t.Holds++
 	}
+	t.Holds++
 }
 
 func (t *tally) charge(owner string, waited float64) {

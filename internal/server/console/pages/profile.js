@@ -14,7 +14,7 @@ import { Failure, read, serverNow } from './api.js';
 
 const maxRows = 50;
 const minPause = 5_000; // ms between two queries
-const pausePerEntry = 0.3; // ms; an entry costs the server 1 to 2 µs, so a console uses under 1% of a CPU
+const pausePerEntry = 0.3; // ms; an entry costs the server about 2 µs, so a console uses under 1% of a CPU
 
 export class Profile {
   /** @type {?Contention} the last result, which outlasts a failure */
