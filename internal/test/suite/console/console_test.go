@@ -598,7 +598,8 @@ func TestServedUnderSubpath(t *testing.T) {
 	p := openPage(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
 	for _, view := range []string{"#/overview", "#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
 		p.goTo(view)
-		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && !document.querySelector('.head [role=status]')?.textContent")
+		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && " +
+			"!document.querySelector('.head [role=status]')?.textContent")
 	}
 	p.goTo("#/locks")
 	broken.Store(false)
