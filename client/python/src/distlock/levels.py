@@ -55,6 +55,7 @@ NEWER: Dict[str, Need] = {
     "SetMetadataRequest": Need(REPORTED, "metadata updates"),
     "RecallRequest": Need(REPORTED, "recalls"),
     "ExpectationsRequest": Need(),  # UNIMPLEMENTED
+    "ContentionRequest": Need(),  # UNIMPLEMENTED
     "ExplainRequest": Need(),  # UNIMPLEMENTED
     "HealthRequest": Need(),  # UNIMPLEMENTED
     "HistoryRequest": Need(),  # UNIMPLEMENTED
