@@ -184,7 +184,7 @@ func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.Strea
 	}
 	if !isPublic(info.FullMethod) {
 		if err := s.admit(c); err != nil {
-			return toStatus(err)
+			return s.reject(err)
 		}
 	}
 	c.ctx = in.Context()

@@ -1,13 +1,21 @@
 package api
 
 import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/coder/websocket"
 	"google.golang.org/grpc/codes"
 
+	"github.com/distlock/distlock/internal/server"
+	"github.com/distlock/distlock/internal/test/kit/jwttest"
 	"github.com/distlock/distlock/internal/test/kit/rig"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -27,5 +35,58 @@ func TestSustainedAuthFailuresAreReported(t *testing.T) {
 		if len(got) != 1 || got[0].GetCount() != 20 || got[0].GetReason() != reason.TokenUnknown || got[0].GetLastFrom() == "" {
 			t.Errorf("failures = %v, want only 20 unknown tokens, with an address", got)
 		}
+	})
+}
+
+func checkRefusals(t *testing.T, metrics, why string, count int) {
+	t.Helper()
+	prefix := fmt.Sprintf("distlock_refused_total{reason=%q} ", why)
+	_, rest, _ := strings.Cut(metrics, prefix)
+	if got, _, _ := strings.Cut(rest, "\n"); got != strconv.Itoa(count) {
+		t.Errorf("%s= %q, want %d", prefix, got, count)
+	}
+}
+
+// DistlockAuthenticationFails reads this counter, and most clients send their requests on a stream.
+func TestRejectedTokenIsCountedOnEveryTransport(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *rig.Server){
+		"call": func(ctx context.Context, r *rig.Server) { tryAcquire(ctx, r, "app", "a/1") },
+		"stream": func(ctx context.Context, r *rig.Server) {
+			if _, err := pb.NewStreamServiceClient(r.Conn).Multiplex(ctx); err != nil {
+				r.T.Fatal(err)
+			}
+		},
+		"HTTP":      func(ctx context.Context, r *rig.Server) { r.DoHTTPAs(ctx, "/v1/locks/get?name=a/1", "") },
+		"watch":     func(ctx context.Context, r *rig.Server) { r.DoHTTPAs(ctx, "/v1/locks/watch?prefix=a/", "") },
+		"WebSocket": func(_ context.Context, r *rig.Server) { openSocket(r, "Authorization", "Bearer revoked") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+				call(withBearer(t, "revoked"), g.Server)
+				synctest.Wait()
+				checkRefusals(t, g.DoHTTPAs(g.As(t, "token:op"), "/metrics", "").Body, reason.TokenUnknown, 1)
+			})
+		})
+	}
+}
+
+// The streams of healthy clients outlive their JWTs, so that must not trigger the alert.
+func TestExpiredTokenIsCountedOnlyIfPresentedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		issuer := jwttest.Start(t)
+		r := rig.Start(t, rig.WithHTTP, func(c *server.Config) { c.Issuers = issuer.File })
+		synctest.Wait() // for the keys of the issuer
+		bearer := "Bearer " + issuer.Token("a", r.Clock.Now())
+		s := openSocket(r, "Authorization", bearer)
+		s.send(waitOperation(1, "job"))
+		s.expect(`"hold"`)
+
+		r.Clock.Advance(31 * time.Second)
+		s.expectEnd(websocket.StatusPolicyViolation, reason.TokenExpired)
+		checkRefusals(t, r.DoHTTP(rig.Soon(t), "/metrics", "").Body, reason.TokenExpired, 0)
+
+		openSocket(r, "Authorization", bearer).expectEnd(websocket.StatusPolicyViolation, reason.TokenExpired)
+		checkRefusals(t, r.DoHTTP(rig.Soon(t), "/metrics", "").Body, reason.TokenExpired, 1)
 	})
 }
