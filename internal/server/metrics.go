@@ -22,7 +22,7 @@ func lossCauses() (list []string) {
 func alertedReasons() []string {
 	return []string{
 		transport.ReasonSlowReader, transport.ReasonSilentCalls,
-		reason.TokenUnknown, reason.TokenExpired, reason.TokenInvalid, reason.CertificateExpired, reason.CertificateUnnamed,
+		reason.TokenUnknown, reason.TokenExpired, reason.TokenInvalid, reason.CertificateUnnamed,
 	}
 }
 

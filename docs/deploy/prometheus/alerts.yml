@@ -262,10 +262,11 @@ groups:
           runbook_url: https://github.com/distlock/distlock/blob/HEAD/docs/runbook.md#distlockclientscut
 
       # One burst of failures counts for ten minutes, so neither one typo nor two last long enough.
+      # CERTIFICATE_EXPIRED is left out, because a healthy client gets it too, and then reconnects with its renewed certificate.
       - alert: DistlockAuthenticationFails
         expr: |
           sum by (job, namespace) (increase(
-            distlock_refused_total{reason=~"TOKEN_UNKNOWN|TOKEN_EXPIRED|TOKEN_INVALID|CERTIFICATE_EXPIRED|CERTIFICATE_UNNAMED"}[10m]
+            distlock_refused_total{reason=~"TOKEN_UNKNOWN|TOKEN_EXPIRED|TOKEN_INVALID|CERTIFICATE_UNNAMED"}[10m]
           )) > 0
           or on (job, namespace) max without (alertstate) (ALERTS{alertname="DistlockAuthenticationFails",alertstate="firing"})
             and on (job, namespace) ALERTS{alertname="DistlockNoLeader"}

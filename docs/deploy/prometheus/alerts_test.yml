@@ -74,11 +74,12 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 9m, exp_samples: []}
 
-  - name: typos trigger no alert, but a job that is rejected every five minutes does until it is repaired
+  - name: typos and renewed certificates trigger no alert, but a job that is rejected every five minutes does until it is repaired
     interval: 15s
     input_series:
       - {series: 'distlock_refused_total{job="typos",instance="a",reason="TOKEN_UNKNOWN"}', values: '0 30x35 60x120'}
       - {series: 'distlock_refused_total{job="contention",instance="a",reason="LOCK_HELD"}', values: '1+1x150'}
+      - {series: 'distlock_refused_total{job="rotation",instance="a",reason="CERTIFICATE_EXPIRED"}', values: '1+1x150'}
       - {series: 'distlock_refused_total{job="cron",instance="a",reason="TOKEN_UNKNOWN"}', values: '0 1x19 2x130'}
       - {series: 'distlock_refused_total{job="cron",instance="b",reason="TOKEN_UNKNOWN"}', values: '0x40 1x19 2x90'}
     promql_expr_test:
