@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -68,6 +69,9 @@ func Start(t *testing.T, set ...func(*server.Config)) *Server {
 			t.Errorf("Run: %v", err)
 		}
 	})
+	if cfg.HistoryAge > 0 && cfg.Clock == r.Clock {
+		synctest.Wait() // the history reads its start time in the background, and the test must not advance the clock before that
+	}
 	return r
 }
 
