@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -49,26 +48,28 @@ func checkRefusals(t *testing.T, metrics, why string, count int) {
 
 // DistlockAuthenticationFails reads this counter, and most clients send their requests on a stream.
 func TestRejectedTokenIsCountedOnEveryTransport(t *testing.T) {
-	for name, call := range map[string]func(context.Context, *rig.Server){
-		"call": func(ctx context.Context, r *rig.Server) { tryAcquire(ctx, r, "app", "a/1") },
-		"stream": func(ctx context.Context, r *rig.Server) {
-			if _, err := pb.NewStreamServiceClient(r.Conn).Multiplex(ctx); err != nil {
-				r.T.Fatal(err)
-			}
-		},
-		"HTTP":      func(ctx context.Context, r *rig.Server) { r.DoHTTPAs(ctx, "/v1/locks/get?name=a/1", "") },
-		"watch":     func(ctx context.Context, r *rig.Server) { r.DoHTTPAs(ctx, "/v1/locks/watch?prefix=a/", "") },
-		"WebSocket": func(_ context.Context, r *rig.Server) { openSocket(r, "Authorization", "Bearer revoked") },
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
-				call(withBearer(t, "revoked"), g.Server)
-				synctest.Wait()
-				checkRefusals(t, g.DoHTTPAs(g.As(t, "token:op"), "/metrics", "").Body, reason.TokenUnknown, 1)
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := rig.StartWithPolicy(t, rig.TwoRoles, "ann", "op")
+		revoked := withBearer(t, "revoked")
+		checkCount := func(want int) {
+			t.Helper()
+			synctest.Wait()
+			checkRefusals(t, g.DoHTTPAs(g.As(t, "token:op"), "/metrics", "").Body, reason.TokenUnknown, want)
+		}
+
+		rig.CheckError(t, tryAcquire(revoked, g.Server, "app", "a/1"), codes.Unauthenticated, reason.TokenUnknown)
+		checkCount(1)
+		if _, err := pb.NewStreamServiceClient(g.Conn).Multiplex(revoked); err != nil {
+			t.Fatal(err)
+		}
+		checkCount(2)
+		g.DoHTTPAs(revoked, "/v1/locks/get?name=a/1", "")
+		checkCount(3)
+		g.DoHTTPAs(revoked, "/v1/locks/watch?prefix=a/", "")
+		checkCount(4)
+		openSocket(g.Server, "Authorization", "Bearer revoked").expectEnd(websocket.StatusPolicyViolation, reason.TokenUnknown)
+		checkCount(5)
+	})
 }
 
 // The streams of healthy clients outlive their JWTs, so that must not trigger the alert.
