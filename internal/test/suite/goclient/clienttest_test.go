@@ -60,7 +60,9 @@ func describeServer(t *testing.T, endpoint string) string {
 	fmt.Fprintln(&text, fmt.Sprint(c.History(ctx, "a")))
 	for _, opt := range []client.AcquireOption{client.TTL(time.Millisecond), client.TTL(1000 * time.Hour), client.Value(strings.Repeat("x", 2<<20))} {
 		_, err := c.Acquire(ctx, "b", opt)
-		fmt.Fprintln(&text, err)
+		// A request's size depends on its random ID, so compare only the limit.
+		limit, _, _ := strings.Cut(fmt.Sprint(err), ", got ")
+		fmt.Fprintln(&text, limit)
 	}
 	return strings.ReplaceAll(text.String(), endpoint, "ENDPOINT")
 }
