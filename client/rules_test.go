@@ -139,7 +139,7 @@ func (c *ruleCase) applyToSilence(event string, d time.Duration, ticks int) (act
 		c.silence.renewed(d)
 		c.renewals.renewed()
 	case "redirected":
-		c.silence.redirected(c.circumstances.shortestTTL)
+		c.silence.redirected(c.circumstances.shortestTTL, c.renewals.waited(d))
 	case "redial":
 		return dialOrWait(c.silence.redial(d, c.circumstances))
 	default:

@@ -76,9 +76,10 @@ func (s *silence) renewed(took time.Duration) {
 	s.adaptiveTimeout = min(s.adaptiveTimeout, responseTimeFactor*took)
 }
 
-// redirected gives a follower time, because after a failover it may be forwarding thousands of renewals.
-func (s *silence) redirected(shortestTTL time.Duration) {
-	s.adaptiveTimeout = min(shortestTTL/3, maxAdaptiveTimeout)
+// redirected gives a follower time, because after a failover it may be forwarding thousands of renewals. The time
+// that renewals have already waited counts too, because the follower may die just after a slow election.
+func (s *silence) redirected(shortestTTL, waited time.Duration) {
+	s.adaptiveTimeout = min(shortestTTL/3, max(maxAttempt-waited, 0))
 }
 
 // redial reports whether to replace a silent connection, whose probe has been unanswered for some time. After a
@@ -109,15 +110,29 @@ type renewalWatch struct {
 	since    time.Duration // when the first of them was sent
 	received uint64        // how much had arrived there by then
 	hasLeft  bool          // another server has already used up much of the lease
+
+	isWaiting bool          // a renewal has been sent to any server since the last success
+	firstSent time.Duration // when the first of those was sent
 }
 
 func (w *renewalWatch) sent(conn *connection, received uint64, now time.Duration) {
+	if !w.isWaiting {
+		w.isWaiting, w.firstSent = true, now
+	}
 	if conn != w.conn {
 		w.conn, w.since, w.received = conn, now, received
 	}
 }
 
 func (w *renewalWatch) renewed() { *w = renewalWatch{} }
+
+// waited returns how long renewals have gone without a success, on all servers together.
+func (w *renewalWatch) waited(now time.Duration) time.Duration {
+	if !w.isWaiting {
+		return 0
+	}
+	return now - w.firstSent
+}
 
 // leave reports whether a renewal that is due must go to the next endpoint.
 func (w *renewalWatch) leave(conn *connection, received uint64, now, ttl time.Duration, isLone bool) bool {
@@ -128,6 +143,6 @@ func (w *renewalWatch) leave(conn *connection, received uint64, now, ttl time.Du
 	if conn != w.conn || received == w.received || now-w.since < min(limit, maxAttempt) {
 		return false
 	}
-	*w = renewalWatch{hasLeft: !isLone}
+	w.conn, w.hasLeft = nil, !isLone
 	return true
 }

@@ -110,7 +110,7 @@ class Case:
             "ticks": lambda: " ".join(silence.tick(circumstances).value for _ in range(ticks)),
             "checked": lambda: silence.checked(seconds),
             "renewed": lambda: silence.renewed(seconds),
-            "redirected": lambda: silence.redirected(circumstances.shortest_ttl),
+            "redirected": lambda: silence.redirected(circumstances.shortest_ttl, self.renewals.waited(seconds)),
             "redial": lambda: dial_or_wait(silence.redial(seconds, circumstances)),
         }[event]()
 

@@ -68,9 +68,12 @@ class Silence:
         """Records how long a renewal took. That never raises the timeout, because it may have waited for the leader or a disk."""
         self._adaptive_timeout = min(self._adaptive_timeout, RESPONSE_TIME_FACTOR * took)
 
-    def redirected(self, shortest_ttl: float) -> None:
-        """Gives a follower time, because after a failover it may be forwarding thousands of renewals."""
-        self._adaptive_timeout = min(shortest_ttl / 3, MAX_ADAPTIVE_TIMEOUT)
+    def redirected(self, shortest_ttl: float, waited: float) -> None:
+        """Gives a follower time, because after a failover it may be forwarding thousands of renewals.
+
+        The time that renewals have already waited counts too, because the follower may die just after a slow election.
+        """
+        self._adaptive_timeout = min(shortest_ttl / 3, max(MAX_UNANSWERED - waited, 0))
 
     def redial(self, unanswered: float, circumstances: Circumstances) -> bool:
         """Reports whether to replace a silent connection, whose health check has been unanswered for some time.
@@ -101,15 +104,21 @@ class RenewalWatch:
         self._since = 0.0  # when the first of them was sent
         self._heard = 0.0  # when anything had last arrived there by then
         self._has_left = False  # another server has already used up much of the lease
+        self._first_sent = math.inf  # of the renewals to any server since the last success
 
     def sent(self, connection: object, heard: float, at: float) -> None:
         """Records that a renewal was sent."""
+        self._first_sent = min(self._first_sent, at)
         if connection is not self._connection:
             self._connection, self._since, self._heard = connection, at, heard
 
     def renewed(self) -> None:
         """Records that a renewal has succeeded."""
-        self._connection, self._has_left = None, False
+        self._connection, self._has_left, self._first_sent = None, False, math.inf
+
+    def waited(self, at: float) -> float:
+        """Returns how long renewals have gone without a success, on all servers together."""
+        return max(at - self._first_sent, 0)
 
     def leave(self, connection: object, heard: float, at: float, ttl: float, is_lone: bool) -> bool:
         """Reports whether a renewal that is due must go to the next endpoint."""

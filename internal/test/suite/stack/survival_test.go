@@ -96,6 +96,12 @@ func (g *gaps) record(ttl, gap time.Duration) {
 	g.longest[ttl] = max(g.longest[ttl], gap)
 }
 
+func (g *gaps) get(ttl time.Duration) time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.longest[ttl]
+}
+
 // holdFrom acquires a lock at the given time, and records its gaps until the workload ends.
 func (w *world) holdFrom(start time.Duration, u user, ttl time.Duration, g *gaps) {
 	sleep(w.ctx, start-w.now())
