@@ -58,11 +58,13 @@ func describeServer(t *testing.T, endpoint string) string {
 	fmt.Fprintln(&text, fmt.Sprint(c.Admin().WhoAmI(ctx)))
 	fmt.Fprintln(&text, fmt.Sprint(c.Expectations(ctx)))
 	fmt.Fprintln(&text, fmt.Sprint(c.History(ctx, "a")))
-	for _, opt := range []client.AcquireOption{client.TTL(time.Millisecond), client.TTL(1000 * time.Hour), client.Value(strings.Repeat("x", 2<<20))} {
-		_, err := c.Acquire(ctx, "b", opt)
-		// A request's size depends on its random ID, so compare only the limit.
-		limit, _, _ := strings.Cut(fmt.Sprint(err), ", got ")
-		fmt.Fprintln(&text, limit)
+	for _, ttl := range []time.Duration{time.Millisecond, 1000 * time.Hour} {
+		_, err := c.Acquire(ctx, "b", client.TTL(ttl))
+		fmt.Fprintln(&text, err)
 	}
+	_, tooLarge := c.Acquire(ctx, "b", client.Value(strings.Repeat("x", 2<<20)))
+	// A request's size depends on its random ID, so compare only the limit.
+	limit, _, _ := strings.Cut(fmt.Sprint(tooLarge), ", got ")
+	fmt.Fprintln(&text, limit)
 	return strings.ReplaceAll(text.String(), endpoint, "ENDPOINT")
 }
