@@ -414,6 +414,22 @@ async def test_redirecting_follower_may_be_slow(net: Network) -> None:
 
 
 @virtual
+async def test_follower_dies_after_a_slow_election(net: Network) -> None:
+    """The election has used up the follower's time to forward a renewal."""
+    follower, client = net.servers[A], connect(A)
+    net.servers[B].is_down, net.ttl = True, 30
+    await client.lock("a", ttl=net.ttl).acquire()
+    follower.leader = ""
+    await asyncio.sleep(net.ttl / 3 + 6)
+    follower.leader = f"{B}:1"
+    await asyncio.sleep(1)
+    assert net.servers[B].dials
+    follower.is_frozen, dials = True, len(follower.dials)
+    await asyncio.sleep(2)
+    assert len(follower.dials) > dials
+
+
+@virtual
 async def test_dial_gets_half_the_timeout_after_silence(net: Network) -> None:
     client = connect(A, B, C)
     await client.get("a")
