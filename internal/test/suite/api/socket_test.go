@@ -171,7 +171,7 @@ func TestSocketEndsWithItsLeader(t *testing.T) {
 		}
 		// The former leader ends the stream with NOT_LEADER, and the follower with OUTCOME_UNKNOWN. Either may be first.
 		s.expectEnd(websocket.StatusTryAgainLater, `"code":14`)
-		all.Leader()
+		synctest.Wait() // until the follower learns of the election, it relays to the former leader
 		s = openSocket(r)
 		s.send(probeOperation)
 		s.expect(`"keepAlive"`)
