@@ -3,14 +3,17 @@ import { execFileSync, execSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 
 // npm does not install the build tools of a directory that another project depends on. The outer
-// command's settings, such as its prefix, must not reach the inner one.
+// command's settings, such as its prefix, must not reach the inner one. Nor must engine-strict, because
+// the linter needs a newer Node.js than the client does.
 if (!existsSync("node_modules/esbuild") || !existsSync("node_modules/ws")) {
-  execSync("npm ci --prefix . --global=false --include=dev --ignore-scripts --no-audit --no-fund", { stdio: ["ignore", 2, 2] });
+  const flags = "--prefix . --global=false --engine-strict=false --include=dev --ignore-scripts --no-audit --no-fund";
+  execSync(`npm ci ${flags}`, { stdio: ["ignore", 2, 2] });
 }
 const { buildSync } = await import("esbuild");
 
 rmSync("dist", { recursive: true, force: true });
-execFileSync(process.execPath, ["node_modules/typescript/bin/tsc"], { stdio: "inherit" });
+// tsc only writes the declarations. check.sh checks the types, because a new type error must not stop an installation.
+execFileSync(process.execPath, ["node_modules/typescript/bin/tsc", "--noCheck"], { stdio: "inherit" });
 rmSync("dist/worker", { recursive: true });
 
 // The worker is embedded as a string, so that bundlers have no second file to find. The guards'

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Builds the package, and runs the linter, the tests, the conformance suite and the guards' tests.
+# A third argument, --client-only, omits the static analysis and the guards' tests, which need databases.
 set -eu
 cd "$(dirname "$0")"
 tools=${1:?where to put the conformance binary} binary=${2:?the distlock binary to test with}
@@ -17,7 +18,10 @@ awk -v client='import { Distlock } from "@distlock/client"; const distlock = Dis
   file && NR == first && !/^import/ { print client >file }
   file { print >file }' ../../docs/typescript.md
 node_modules/.bin/tsc -p test
-node_modules/.bin/eslint --cache --cache-location "$tools/eslint-cache" .
+if test "${3:-}" != --client-only; then
+  node_modules/.bin/tsc --noEmit
+  node_modules/.bin/eslint --cache --cache-location "$tools/eslint-cache" .
+fi
 (cd ../.. && ${GO:-go} test -tags full -vet=off -c -o "$tools/conformance" ./client/conformance)
 
 node --test --test-timeout=600000 --test-reporter=spec --test-concurrency=2 build/out/test/*.test.mjs
@@ -32,5 +36,6 @@ else
   conform -program "$program" -without divide,fork -nginx upgrade
   conform -program "$program" -without divide,fork -nginx plain
 fi
+test "${3:-}" != --client-only || exit 0
 cd ../../internal/test/suite/stores
 ${GO:-go} test -vet=off -count=1 -tags typescript -run '^TestTypeScript' .

@@ -69,11 +69,12 @@ test("the tarball works with import, require, a bundler and the manual's example
   for (const bundle of Object.keys(bundles)) await assertTakesLock(project, bundle);
 });
 
-test("a fresh checkout installs", { skip: !process.env.FULL && "make integration runs it" }, async () => {
+test("a fresh checkout installs, despite a type error and the linter's engines", { skip: !process.env.FULL && "make integration runs it" }, async () => {
   const [root, checkout] = [join(packageDir, "../.."), tempDir()];
   const { stdout } = await run("git", ["ls-files", "--cached", "--others", "--exclude-standard", "client/typescript", "fence"], { cwd: root });
   for (const path of stdout.trim().split("\n")) cpSync(join(root, path), join(checkout, path));
-  const project = await install("--install-links", join(checkout, "client/typescript"));
+  writeFileSync(join(checkout, "client/typescript/src/worker/mistyped.ts"), 'export const count: number = "one";');
+  const project = await install("--engine-strict", "--install-links", join(checkout, "client/typescript"));
   rmSync(checkout, { recursive: true });
   await assertTakesLock(project, "main.mjs");
 });
