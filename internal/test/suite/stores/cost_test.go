@@ -39,8 +39,8 @@ func BenchmarkCost(b *testing.B) {
 			switch on.name {
 			case "PostgreSQL":
 				dsn = durablePostgres.get(b).DSN
-			case "MariaDB":
-				dsn = durableMariaDB.get(b).DSN
+			case "MySQL", "MariaDB":
+				dsn = durableMySQL.get(b).DSN
 			default:
 				dsn = "file:" + filepath.Join(b.TempDir(), "db") + "?_pragma=busy_timeout(60000)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)"
 			}

@@ -33,8 +33,8 @@ func TestStoreCrashes(t *testing.T) {
 	}{
 		{"PostgreSQL row", durablePostgres, sqlSubject(databases[0], row)},
 		{"PostgreSQL column", durablePostgres, sqlSubject(databases[0], column)},
-		{"MariaDB row", durableMariaDB, sqlSubject(databases[1], row)},
-		{"MariaDB column", durableMariaDB, sqlSubject(databases[1], column)},
+		{databases[1].name + " row", durableMySQL, sqlSubject(databases[1], row)},
+		{databases[1].name + " column", durableMySQL, sqlSubject(databases[1], column)},
 		{"Redis", durableRedis, func(t *testing.T, dsn string) fencetest.Subject {
 			r := redis.NewClient(&redis.Options{Addr: dsn, MaxRetries: -1})
 			t.Cleanup(func() { r.Close() })

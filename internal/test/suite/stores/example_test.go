@@ -60,7 +60,7 @@ func Example_postgreSQL() {
 // A sqlfence.Column keeps the floor in the guarded row, so one UPDATE compares, raises and writes.
 func Example_mySQL() {
 	ctx := context.Background()
-	db, err := sql.Open("mysql", exampleDSN("mysql", mariadbServer)) // user:password@tcp(localhost:3306)/bank
+	db, err := sql.Open("mysql", exampleDSN("mysql", mysqlServer)) // user:password@tcp(localhost:3306)/bank
 	must(err)
 	defer db.Close()
 	_, err = db.ExecContext(ctx, "CREATE TABLE accounts (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL, fence BIGINT NOT NULL DEFAULT 0) ENGINE=InnoDB")

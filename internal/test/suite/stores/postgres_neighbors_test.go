@@ -117,6 +117,9 @@ CREATE TABLE $s.parent (id int); ALTER TABLE $s.orders INHERIT $s.parent; DELETE
 		{"ALTER TABLE $s.orders DISABLE TRIGGER USER; ALTER TABLE $s.orders ENABLE TRIGGER distlock_statement; DELETE FROM $s.orders", "DL003"},
 		{"SELECT $s.distlock_unprotect('$s.p'); SELECT 1 / (count(*) = 0)::int FROM pg_trigger WHERE tgrelid = '$s.p2'::regclass", "ok"},
 	} {
+		if strings.HasPrefix(row[0], "MERGE") && !f.isAtLeast(conn, 15) {
+			continue
+		}
 		f.expect(conn, row[0], row[1])
 	}
 

@@ -75,6 +75,9 @@ func TestRowsNeedTheirOwnLock(t *testing.T) {
 		"INSERT INTO $s.p VALUES (1, 9)",
 		"INSERT INTO $s.late (tenant, id) VALUES (1, 9)",
 	} {
+		if strings.HasPrefix(statement, "MERGE") && !f.isAtLeast(conn, 15) {
+			continue
+		}
 		f.expectError(conn, statement, "DL003", `requires a pass for lock "t/1"`)
 		f.expectUndone(conn, "SELECT $s.distlock_admit('t/2', 7, 7); "+statement, "DL003")
 		f.expectUndone(conn, admitOne+statement, "ok")
@@ -166,8 +169,7 @@ SELECT $s.distlock_protect_rows('$s.p', 't/', 'shard', exempt_insert => true);`+
 func TestKeyColumnHasOneTextPerKey(t *testing.T) {
 	t.Parallel()
 	f, conn := newTenants(t)
-	f.must(conn, `CREATE COLLATION $s.nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
-CREATE DOMAIN $s.id AS bigint; CREATE DOMAIN $s.nested AS $s.id; CREATE DOMAIN $s.amount AS numeric; CREATE DOMAIN $s.email AS text COLLATE $s.nocase`)
+	f.must(conn, "CREATE DOMAIN $s.id AS bigint; CREATE DOMAIN $s.nested AS $s.id; CREATE DOMAIN $s.amount AS numeric")
 	protect := func(column string) string {
 		return `CREATE TABLE $s.k ("The Key" ` + column + `, payload json); SELECT $s.distlock_protect_rows('$s.k', 'é''%\', 'The Key'); `
 	}
@@ -183,14 +185,18 @@ CREATE DOMAIN $s.id AS bigint; CREATE DOMAIN $s.nested AS $s.id; CREATE DOMAIN $
 		f.expectUndone(conn, create+`SELECT $s.distlock_admit('é''%\`+row[2]+"', 1, 1); "+write, "ok")
 	}
 	problems := map[string]string{
-		"int":                             "allows NULL",
-		"char(5) NOT NULL":                "has the type character",
-		"int[] NOT NULL":                  "has the type integer[]",
-		"$s.amount NOT NULL":              "has the type $s.amount",
-		"text COLLATE $s.nocase NOT NULL": "has a nondeterministic collation",
-		"$s.email NOT NULL":               "has a nondeterministic collation",
+		"int":                "allows NULL",
+		"char(5) NOT NULL":   "has the type character",
+		"int[] NOT NULL":     "has the type integer[]",
+		"$s.amount NOT NULL": "has the type $s.amount",
 	}
-	if f.value(conn, "SELECT current_setting('server_version_num')::int >= 180000") == "t" {
+	if hasICU := f.value(conn, "SELECT EXISTS (SELECT FROM pg_collation WHERE collprovider = 'i')") == "t"; hasICU {
+		f.must(conn, `CREATE COLLATION $s.nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+CREATE DOMAIN $s.email AS text COLLATE $s.nocase`)
+		problems["text COLLATE $s.nocase NOT NULL"] = "has a nondeterministic collation"
+		problems["$s.email NOT NULL"] = "has a nondeterministic collation"
+	}
+	if f.isAtLeast(conn, 18) {
 		problems["int NOT NULL GENERATED ALWAYS AS (1) VIRTUAL"] = "is virtual"
 	}
 	for column, problem := range problems {

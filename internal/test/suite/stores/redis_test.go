@@ -3,9 +3,11 @@ package stores
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -215,10 +217,10 @@ func TestRedisRestrictedUser(t *testing.T) {
 	for _, c := range []struct {
 		what    string
 		command redisfence.Command
-		want    string // in the error; "" for none
+		want    string // matches the error; "" for none
 	}{
 		{"text", redisfence.Do("INCRBY", guard.Key("text", "n"), 50), "not an integer"},
-		{"forbidden", redisfence.Do("APPEND", guard.Key("forbidden", "n"), "x"), "can't run this command"},
+		{"forbidden", redisfence.Do("APPEND", guard.Key("forbidden", "n"), "x"), "can't run this command|no permissions to run the 'append' command"},
 		{"right", redisfence.Do("INCRBY", guard.Key("right", "n"), 50), ""},
 		{"large", redisfence.Do("HINCRBY", guard.Key("large", "n"), "f", int64(1)<<60), ""},
 	} {
@@ -228,7 +230,7 @@ func TestRedisRestrictedUser(t *testing.T) {
 			}
 		}
 		err := guard.Write(ctx, c.what, pass(9), []redisfence.Command{c.command})
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || !regexp.MustCompile(c.want).MatchString(fmt.Sprint(err)) {
 			t.Errorf("%s: %v, want %q", c.what, err, c.want)
 		}
 		// The floor rises only if the write succeeds.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -41,8 +42,8 @@ func TestColumnRunsOnce(t *testing.T) {
 		view bool
 		make []string
 	}{
-		{"MariaDB, a trigger", databases[1], false, []string{table, insert, "CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.at = NOW()"}},
-		{"MariaDB, a trigger that logs", databases[1], false, []string{table, insert, "CREATE TABLE %[1]s_l (id INT AUTO_INCREMENT PRIMARY KEY)",
+		{databases[1].name + ", a trigger", databases[1], false, []string{table, insert, "CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.at = NOW()"}},
+		{databases[1].name + ", a trigger that logs", databases[1], false, []string{table, insert, "CREATE TABLE %[1]s_l (id INT AUTO_INCREMENT PRIMARY KEY)",
 			"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s_a FOR EACH ROW INSERT INTO %[1]s_l VALUES ()"}},
 		{"PostgreSQL, redundant updates", databases[0], false, []string{table, insert,
 			"CREATE TRIGGER t BEFORE UPDATE ON %[1]s_a FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()"}},
@@ -306,8 +307,15 @@ func TestWriteAllLocksInFixedOrder(t *testing.T) {
 // levels lists the DSN suffixes that select each isolation level.
 var levels = map[*database][]string{
 	databases[0]: {"&default_transaction_isolation=read%20committed", "&default_transaction_isolation=repeatable%20read", "&default_transaction_isolation=serializable"},
-	databases[1]: {"?tx_isolation=%27READ-COMMITTED%27", "?tx_isolation=%27REPEATABLE-READ%27", "?tx_isolation=%27SERIALIZABLE%27", "?innodb_snapshot_isolation=1"},
+	databases[1]: mysqlLevels(),
 	databases[2]: {""},
+}
+
+func mysqlLevels() []string {
+	if isMariaDB {
+		return []string{"?tx_isolation=%27READ-COMMITTED%27", "?tx_isolation=%27REPEATABLE-READ%27", "?tx_isolation=%27SERIALIZABLE%27", "?innodb_snapshot_isolation=1"}
+	}
+	return []string{"?transaction_isolation=%27READ-COMMITTED%27", "?transaction_isolation=%27REPEATABLE-READ%27", "?transaction_isolation=%27SERIALIZABLE%27"}
 }
 
 // waiting has, for each database, a query that counts the connections waiting for a table.
@@ -505,9 +513,10 @@ func TestQuotedNames(t *testing.T) {
 func TestCheck(t *testing.T) {
 	dir := t.TempDir()
 	durable := map[*database]string{
-		databases[0]: durablePostgres.get(t).DSN, databases[1]: durableMariaDB.get(t).DSN,
+		databases[0]: durablePostgres.get(t).DSN, databases[1]: durableMySQL.get(t).DSN,
 		databases[2]: "file:" + filepath.Join(dir, "db") + "?_pragma=busy_timeout(60000)&_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)",
 	}
+	onlyMariaDB := []string{"ALTER TABLE %[1]s ADD SYSTEM VERSIONING", "SET GLOBAL innodb_flush_log_at_trx_commit = 3"}
 	for _, c := range []struct {
 		on   *database
 		dsn  string   // appended to the default DSN; for SQLite, replaces its parameters
@@ -546,7 +555,7 @@ func TestCheck(t *testing.T) {
 		{databases[1], "", []string{"CREATE DATABASE IF NOT EXISTS elsewhere", "CREATE TABLE elsewhere.%[2]s (id INT)"}, nil}, // another application's
 		{databases[1], "?completion_type=CHAIN", nil, []string{"completion_type is CHAIN", "set it to NO_CHAIN"}},
 		{databases[0], "", []string{"ALTER TABLE %[1]s DROP COLUMN fence, ADD COLUMN fence BIGINT NOT NULL GENERATED ALWAYS AS (0) STORED"}, []string{"is generated"}},
-		{databases[1], "", []string{"ALTER TABLE %[1]s DROP COLUMN fence, ADD COLUMN fence BIGINT AS (1) PERSISTENT"}, []string{"is generated"}},
+		{databases[1], "", []string{"ALTER TABLE %[1]s DROP COLUMN fence, ADD COLUMN fence BIGINT AS (1) STORED"}, []string{"is generated"}},
 		{databases[2], "", []string{"DROP TABLE %[1]s", "CREATE TABLE %[1]s (id INTEGER PRIMARY KEY, fence INTEGER NOT NULL AS (0))"}, []string{"is generated"}},
 		{databases[1], "", []string{"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s FOR EACH ROW SET NEW.fence = 0"}, []string{"sets the column fence"}},
 		{databases[1], "", []string{"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s FOR EACH ROW INSERT INTO %[2]s (id, floor) VALUES (NEW.id, NEW.fence)"}, nil},
@@ -554,8 +563,7 @@ func TestCheck(t *testing.T) {
 		{databases[1], "", []string{"ALTER TABLE %[1]s CHANGE fence Fence BIGINT UNSIGNED NOT NULL DEFAULT 0"}, nil},
 		{databases[1], "", []string{"ALTER TABLE %[1]s MODIFY fence DECIMAL(20,0) NOT NULL DEFAULT 0"}, nil},
 		{databases[1], "", []string{"ALTER TABLE %[1]s MODIFY fence DECIMAL(20,5) NOT NULL DEFAULT 0"}, []string{"is decimal(20,5)"}},
-		{databases[1], "", []string{"ALTER TABLE %[1]s ADD SYSTEM VERSIONING"}, nil},
-		{databases[1], "", []string{"SET GLOBAL innodb_flush_log_at_trx_commit = 3"}, nil},
+		{databases[1], "", onlyMariaDB, nil},
 		{databases[1], "", []string{"SET GLOBAL innodb_flush_log_at_trx_commit = 2"}, []string{"innodb_flush_log_at_trx_commit is 2"}},
 		{databases[1], "", []string{"SET GLOBAL innodb_flush_log_at_trx_commit = 1"}, nil},
 		{databases[2], "", []string{"DROP TABLE %[1]s", "CREATE TABLE %[1]s (ID INTEGER PRIMARY KEY, Fence INTEGER NOT NULL DEFAULT 0)"}, nil},
@@ -569,6 +577,9 @@ func TestCheck(t *testing.T) {
 		{databases[2], "", []string{"DROP TABLE %[1]s", "DROP TABLE %[2]s"}, []string{"there is no table"}},
 	} {
 		t.Run(fmt.Sprint(c.on.name, c.dsn, c.make), func(t *testing.T) {
+			if !isMariaDB && slices.Equal(c.make, onlyMariaDB) {
+				t.Skip("MySQL has neither feature")
+			}
 			dsn := durable[c.on] + c.dsn
 			if c.on.dialect == sqlfence.SQLite && c.dsn != "" {
 				dsn = "file:" + filepath.Join(dir, fmt.Sprint("db", tables.Add(1))) + c.dsn

@@ -332,7 +332,8 @@ func TestAdmitOutsideATransaction(t *testing.T) {
 					tx = conn
 				}
 				admission, err := x.guard.Admit(ctx, tx, "r", pass(7))
-				trustsTx := on.dialect == sqlfence.PostgreSQL && how == "ended" // checking a *sql.Tx would cost every write a round trip
+				// Checking a *sql.Tx would cost every write a round trip. MariaDB and SQLite notice without one.
+				trustsTx := how == "ended" && (on.name == "PostgreSQL" || on.name == "MySQL")
 				if !trustsTx {
 					if err == nil || !strings.Contains(err.Error(), "no transaction is open") {
 						t.Errorf("Admit = %v", err)

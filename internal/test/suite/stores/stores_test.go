@@ -1,4 +1,4 @@
-// Package stores tests the fence guards against real PostgreSQL, MariaDB, Redis and SQLite, and has the
+// Package stores tests the fence guards against real PostgreSQL, MySQL or MariaDB, Redis and SQLite, and has the
 // examples that need those stores. It is a separate module so that the main module does not depend on
 // their drivers. The tests start their own servers:
 //
@@ -60,7 +60,7 @@ func (l *lazy) stop() error {
 
 var (
 	postgresServer = &lazy{start: func() (*servers.Server, error) { return servers.Postgres(false) }}
-	mariadbServer  = &lazy{start: func() (*servers.Server, error) { return servers.MariaDB(false) }}
+	mysqlServer    = &lazy{start: func() (*servers.Server, error) { return servers.MySQL(false) }}
 	redisServer    = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false) }}
 	clusterServer  = &lazy{start: func() (*servers.Server, error) { return servers.Redis(false, "--cluster-enabled", "yes") }}
 
@@ -74,7 +74,7 @@ var (
 
 	// These servers sync every commit to disk before they respond.
 	durablePostgres = &lazy{start: func() (*servers.Server, error) { return servers.Postgres(true) }}
-	durableMariaDB  = &lazy{start: func() (*servers.Server, error) { return servers.MariaDB(true) }}
+	durableMySQL    = &lazy{start: func() (*servers.Server, error) { return servers.MySQL(true) }}
 	durableRedis    = &lazy{start: func() (*servers.Server, error) { return servers.Redis(true) }}
 )
 
@@ -92,7 +92,7 @@ func TestMain(m *testing.M) {
 
 func run(m *testing.M) int {
 	code := m.Run()
-	for _, l := range []*lazy{poolerServer, postgresServer, mariadbServer, redisServer, clusterServer, durablePostgres, durableMariaDB, durableRedis} {
+	for _, l := range []*lazy{poolerServer, postgresServer, mysqlServer, redisServer, clusterServer, durablePostgres, durableMySQL, durableRedis} {
 		if err := l.stop(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			code = 1
@@ -113,6 +113,9 @@ type database struct {
 	connection, kill string
 }
 
+// isMariaDB reports whether databases[1] is MariaDB, which has some settings and statements that MySQL lacks.
+var isMariaDB = servers.MySQLName() == "MariaDB"
+
 var databases = []*database{
 	{
 		name: "PostgreSQL", driver: "pgx", dialect: sqlfence.PostgreSQL,
@@ -123,8 +126,8 @@ var databases = []*database{
 		connection: "SELECT pg_backend_pid()", kill: "SELECT pg_terminate_backend(%d)",
 	},
 	{
-		name: "MariaDB", driver: "mysql", dialect: sqlfence.MySQL,
-		dsn:        func(t testing.TB) string { return mariadbServer.get(t).DSN },
+		name: servers.MySQLName(), driver: "mysql", dialect: sqlfence.MySQL,
+		dsn:        func(t testing.TB) string { return mysqlServer.get(t).DSN },
 		table:      "CREATE TABLE %s (id BINARY(32) PRIMARY KEY, text LONGTEXT CHARACTER SET utf8mb4, fence BIGINT NOT NULL DEFAULT 0) ENGINE=InnoDB",
 		upsert:     "INSERT INTO %s (id, text) VALUES (?, ?) ON DUPLICATE KEY UPDATE text = VALUES(text)",
 		add:        "INSERT INTO %s (id, text) VALUES (?, ?) ON DUPLICATE KEY UPDATE text = CONCAT(COALESCE(text, ''), VALUES(text))",

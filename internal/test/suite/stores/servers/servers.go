@@ -1,4 +1,4 @@
-// Package servers starts PostgreSQL, MariaDB, Redis and etcd for tests. Each server is a child
+// Package servers starts PostgreSQL, MySQL or MariaDB, Redis and etcd for tests. Each server is a child
 // of the test process, listens on a free loopback port and keeps its data in a temporary directory.
 package servers
 
@@ -157,13 +157,18 @@ log_connections = 0
 log_disconnections = 0
 `
 
-// MariaDB starts MariaDB.
-func MariaDB(durable Durable) (*Server, error) {
-	install, err := find("mariadb-install-db", "mariadb-server", "/usr/bin/mariadb-install-db")
-	if err != nil {
-		return nil, err
+// MySQLName returns the name of the server that [MySQL] starts: "MySQL" if the mysqld in PATH is not MariaDB's, and otherwise "MariaDB".
+var MySQLName = sync.OnceValue(func() string {
+	version, err := exec.Command("mysqld", "--no-defaults", "--version").Output()
+	if errors.Is(err, exec.ErrNotFound) || bytes.Contains(version, []byte("MariaDB")) {
+		return "MariaDB"
 	}
-	mariadbd, err := find("mariadbd", "mariadb-server", "/usr/sbin/mariadbd")
+	return "MySQL" // even if mysqld is broken, so that the tests fail instead of using another server
+})
+
+// MySQL starts MySQL or MariaDB, as [MySQLName] reports.
+func MySQL(durable Durable) (*Server, error) {
+	server, install, err := mysqlCommands()
 	if err != nil {
 		return nil, err
 	}
@@ -175,19 +180,38 @@ func MariaDB(durable Durable) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	data := filepath.Join(dir, "data")
-	if err := run(as, dir, install, "--no-defaults", "--datadir="+data, "--auth-root-authentication-method=normal"); err != nil {
+	datadir := "--datadir=" + filepath.Join(dir, "data")
+	if err := run(as, dir, install[0], append(install[1:], datadir)...); err != nil {
 		os.RemoveAll(dir)
 		return nil, err
 	}
 	return start(as, dir, func(port string) ([]string, string) {
-		args := []string{mariadbd, "--no-defaults", "--datadir=" + data, "--socket=" + filepath.Join(dir, "socket"), "--pid-file=" + filepath.Join(dir, "pid"),
-			"--bind-address=127.0.0.1", "--port=" + port, "--max-connections=200"}
+		setup := filepath.Join(dir, "setup.sql")
+		_ = os.WriteFile(setup, []byte("CREATE DATABASE IF NOT EXISTS test;\n"), 0o644) // the server reports a missing file
+		args := append(server, datadir, "--socket="+filepath.Join(dir, "socket"), "--pid-file="+filepath.Join(dir, "pid"), "--init-file="+setup,
+			"--bind-address=127.0.0.1", "--port="+port, "--max-connections=200")
 		if !durable {
-			args = append(args, "--innodb-flush-log-at-trx-commit=0", "--innodb-flush-method=O_DSYNC", "--innodb-doublewrite=0")
+			args = append(args, "--innodb-flush-log-at-trx-commit=0", "--innodb-flush-method=O_DSYNC", "--innodb-doublewrite=0", "--sync-binlog=0")
 		}
 		return args, "root@tcp(127.0.0.1:" + port + ")/test"
 	}, pingSQL("mysql"))
+}
+
+// mysqlCommands returns the commands that run the server and create its data directory.
+func mysqlCommands() (server, install []string, err error) {
+	if MySQLName() == "MySQL" {
+		// The X Plugin would listen on a fixed port.
+		return []string{"mysqld", "--no-defaults", "--mysqlx=OFF"}, []string{"mysqld", "--no-defaults", "--initialize-insecure"}, nil
+	}
+	installDB, err := find("mariadb-install-db", "mariadb-server", "/usr/bin/mariadb-install-db")
+	if err != nil {
+		return nil, nil, err
+	}
+	mariadbd, err := find("mariadbd", "mariadb-server", "/usr/sbin/mariadbd")
+	if err != nil {
+		return nil, nil, err
+	}
+	return []string{mariadbd, "--no-defaults"}, []string{installDB, "--no-defaults", "--auth-root-authentication-method=normal"}, nil
 }
 
 // Redis starts Redis; args are added to its command line.
