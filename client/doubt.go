@@ -66,7 +66,7 @@ func (l *Lock) WaitHeld(ctx context.Context) error {
 		case <-changed:
 		case <-l.Done():
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", err, ctx.Err())
+			return l.client.withCauseUnder(ctx, l.ctx, fmt.Errorf("%w: %w", err, ctx.Err()))
 		}
 	}
 }
