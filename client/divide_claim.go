@@ -87,6 +87,7 @@ func isOnlyDelayed(err error) bool {
 // hold works on the item until the claim is stopped or the lock is lost or recalled, and then releases it.
 func (cl *claim) hold(l *Lock) {
 	w := cl.w
+	l.stopJob = cl.stop
 	defer giveBack(l)
 	working, returned := context.WithCancel(context.Background())
 	w.tasks.Go(func() {

@@ -53,6 +53,9 @@ func (cs *connections) handleFailure(failed *connection, err *Error) (isNew bool
 
 // recordSuccess ends a round of failures.
 func (cs *connections) recordSuccess() {
+	if cs.releaseTimedOut.Load() {
+		cs.releaseTimedOut.Store(false)
+	}
 	if !cs.isFailing.Load() {
 		return
 	}
