@@ -114,8 +114,12 @@ func RefreshItems(d time.Duration) DivideOption {
 }
 
 // OnItemError sets a callback for the errors that Divide survives: those that work returns, its panics, ErrItemStuck, ErrListStuck,
-// and the server's refusal of an item's lock. item is "" if the list could not be refreshed or the group could not be read. The default
-// logs to log/slog. See WithOnWarning for how callbacks run.
+// and the server's refusal of an item's lock. item is "" if the list could not be refreshed or the group could not be read. The default,
+// also for nil, logs to log/slog. See WithOnWarning for how callbacks run.
 func OnItemError(fn func(item string, err error)) DivideOption {
-	return divideOption(func(o *divideOptions) { o.onError = fn })
+	return divideOption(func(o *divideOptions) {
+		if fn != nil {
+			o.onError = fn
+		}
+	})
 }
