@@ -265,6 +265,26 @@ func TestForeignTokenDoesNotFailALock(t *testing.T) {
 	})
 }
 
+func TestForeignTokenDoesNotKeepAUnaryClientsLock(t *testing.T) {
+	runDistantScene(t, time.Millisecond, func(s *distantScene) {
+		c, ctx := s.connect(client.WithUnary()), withForeignToken(s.Context())
+		lease, err := c.Grant(s.Context(), time.Minute)
+		if err != nil {
+			s.Fatal(err)
+		}
+		if _, err := lease.Acquire(s.Context(), "revoked"); err != nil {
+			s.Fatal(err)
+		}
+		lease.Revoke(ctx)
+		acquire(s.T, c, "released").Release(ctx)
+		acquire(s.T, c, "unused", client.AtLeast(time.Minute)).ReleaseUnused(ctx)
+		time.Sleep(time.Second)
+		for _, name := range []string{"revoked", "released", "unused"} {
+			wantHolders(s.T, s.observer, name, 0)
+		}
+	})
+}
+
 func TestContextTokenCountsOnlyIfTheClientHasNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startTokenServer(t)
