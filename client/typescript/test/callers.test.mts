@@ -96,3 +96,12 @@ test("a second close waits for the first one's releases", async (t) => {
   assert.ok(isClosed);
   assert.equal((await other.get("closed")).holderCount, 0);
 });
+
+test("handOver releases after a recall without a successor", async () => {
+  const lock = await other.acquire("recalled");
+  await other.recall("recalled", { within: "1h" });
+  await aborted(lock.recalled);
+  await assert.rejects(lock.handOver(-1), { name: "InvalidError" });
+  await lock.handOver(lock.recall!.toLeaseId);
+  assert.equal((await other.get("recalled")).holderCount, 0);
+});
