@@ -105,3 +105,12 @@ test("handOver releases after a recall without a successor", async () => {
   await lock.handOver(lock.recall!.toLeaseId);
   assert.equal((await other.get("recalled")).holderCount, 0);
 });
+
+test("a null detail does not hide the job's error", async () => {
+  const failure = new RangeError();
+  const job = other.using("null", {}, (_, lock) => {
+    lock.setOutcome({ succeeded: false, detail: null as never });
+    throw failure;
+  });
+  await assert.rejects(job, failure);
+});
