@@ -1,10 +1,11 @@
 // The client must not mistake its caller's errors, abort reasons and values for its own.
 
 import assert from "node:assert/strict";
+import net from "node:net";
 import * as file from "node:test";
 import { test } from "node:test";
 import { type Lock, LostError, type Warning } from "@distlock/client";
-import { aborted, connect, event, serve } from "./helpers.mjs";
+import { aborted, connect, event, listen, serve } from "./helpers.mjs";
 
 const server = await serve(file);
 const other = connect(file, server.url);
@@ -113,4 +114,23 @@ test("a null detail does not hide the job's error", async () => {
     throw failure;
   });
   await assert.rejects(job, failure);
+});
+
+test("a signal ends a watch that nobody is reading", async (t) => {
+  const cancel = new AbortController();
+  let onClosed: () => void;
+  const closed = new Promise<void>((resolve) => (onClosed = resolve));
+  const proxy = net.createServer((near) => {
+    const far = net.connect(server.port, "127.0.0.1");
+    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => undefined).on("close", () => to.destroy()).pipe(to);
+    near.on("data", (data) => data.includes("locks/watch") && near.on("close", onClosed));
+  });
+  const client = connect(t, `http://127.0.0.1:${await listen(t, proxy)}`);
+  const { revision } = await other.get("unread");
+  await other.acquire("unread");
+  const events = client.watch("unread", { fromRevision: revision + 1, signal: cancel.signal });
+  await events.next();
+  cancel.abort();
+  await closed;
+  await assert.rejects(events.next(), { name: "AbortError" });
 });
