@@ -103,5 +103,7 @@ test("errorFrom finds the SQLSTATE inside an ORM's error", () => {
   }
   const cycle = new Error("cycle");
   cycle.cause = cycle;
-  for (const other of [cycle, undefined, "DL001", { code: "DL001" }]) assert.equal(PostgresGuard.errorFrom(other), other);
+  const converted = PostgresGuard.errorFrom(cause);
+  const abortedBySibling = new Error("The operation was aborted", { cause: converted });
+  for (const other of [converted, abortedBySibling, cycle, undefined, "DL001", { code: "DL001" }]) assert.equal(PostgresGuard.errorFrom(other), other);
 });
