@@ -28,6 +28,6 @@ export function warningPrinter(): (warning: Warning) => void {
   };
 }
 
-function print(message: string): void {
+export function print(message: string): void {
   process.emitWarning(message, "DistlockWarning");
 }

@@ -3,6 +3,7 @@
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { createRequire } from "node:module";
 import { after, describe, test } from "node:test";
 import { type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
 import pg from "pg";
@@ -45,8 +46,34 @@ async function connectWrapped(): Promise<Connection> {
   };
 }
 
+/** Returns a guard from a new copy of the package, which has not warned yet. */
+function freshGuard(schema: string): PostgresGuard {
+  const require = createRequire(import.meta.url);
+  delete require.cache[require.resolve("@distlock/client")];
+  const copy: { PostgresGuard: typeof PostgresGuard } = require("@distlock/client");
+  return new copy.PostgresGuard(`${schema}.distlock_fence`);
+}
+
 function testOverlap(schema: string, connect: () => Promise<Connection>): void {
   const guard = (): PostgresGuard => new PostgresGuard(`${schema}.distlock_fence`);
+
+  test("a write commits its caller's transaction, and warns of that once", async (t) => {
+    const warnings = t.mock.method(process, "emitWarning", () => undefined).mock;
+    const [connection, fresh] = [await connect(), freshGuard(schema)];
+    const write = (name: string, work: () => unknown = () => undefined) => fresh.write(connection.client, holder(1), name, work);
+    await write("first", () => assert.rejects(write("second"), inUse));
+    await write("first", () => connection.run("BEGIN"));
+    assert.equal(warnings.callCount(), 0);
+    for (let i = 0; i < 2; i++) {
+      await connection.run("BEGIN");
+      await connection.run(`CREATE TABLE ${schema}.committed ()`);
+      await write("first");
+      await connection.run("ROLLBACK");
+      await connection.run(`DROP TABLE ${schema}.committed`);
+      assert.equal(warnings.callCount(), 1);
+    }
+    assert.match(String(warnings.calls[0].arguments[0]), /open transaction/);
+  });
 
   for (const outcome of ["commits", "rolls back"]) {
     test(`a write ${outcome} whole, while others on its connection are refused`, async (t) => {
