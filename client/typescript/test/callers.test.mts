@@ -1,6 +1,7 @@
 // The client must not mistake its caller's errors, abort reasons and values for its own.
 
 import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
 import net from "node:net";
 import * as file from "node:test";
 import { test } from "node:test";
@@ -127,10 +128,24 @@ test("a signal ends a watch that nobody is reading", async (t) => {
   });
   const client = connect(t, `http://127.0.0.1:${await listen(t, proxy)}`);
   const { revision } = await other.get("unread");
-  await other.acquire("unread");
+  await other.acquire(["unread/1", "unread/2"]); // the second event stays in the client's buffer
   const events = client.watch("unread", { fromRevision: revision + 1, signal: cancel.signal });
   await events.next();
   cancel.abort();
   await closed;
   await assert.rejects(events.next(), { name: "AbortError" });
+});
+
+test("a waiting watch has one listener on its signal", async () => {
+  const cancel = new AbortController();
+  const { revision } = await other.get("listeners");
+  await other.acquire("listeners");
+  const events = other.watch("listeners", { fromRevision: revision + 1, signal: cancel.signal });
+  await events.next();
+  const next = events.next();
+  await other.get("listeners");
+  assert.equal(getEventListeners(cancel.signal, "abort").length, 1);
+  cancel.abort();
+  await assert.rejects(next, { name: "AbortError" });
+  assert.equal(getEventListeners(cancel.signal, "abort").length, 0);
 });
