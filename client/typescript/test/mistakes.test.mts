@@ -104,6 +104,7 @@ test("errorFrom finds the SQLSTATE inside an ORM's error", () => {
   const cycle = new Error("cycle");
   cycle.cause = cycle;
   const converted = PostgresGuard.errorFrom(cause);
-  const abortedBySibling = new Error("The operation was aborted", { cause: converted });
-  for (const other of [converted, abortedBySibling, cycle, undefined, "DL001", { code: "DL001" }]) assert.equal(PostgresGuard.errorFrom(other), other);
+  assert.equal((PostgresGuard.errorFrom(new Error("wrapped", { cause: converted })) as Error).name, "StaleError");
+  const abortedBySiblings = [cause, converted].map((reason) => Object.assign(new Error("aborted", { cause: reason }), { name: "AbortError" }));
+  for (const other of [converted, ...abortedBySiblings, cycle, undefined, "DL001", { code: "DL001" }]) assert.equal(PostgresGuard.errorFrom(other), other);
 });
