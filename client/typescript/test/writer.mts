@@ -19,6 +19,8 @@ async function redis(): Promise<Methods> {
   assert.deepEqual(await guard.write(lock, "second", ["SET", key, 1], ["INCRBY", key, 2]), ["OK", 3]);
   await assert.rejects(guard.write(lock, "second", ["LPUSH", key, 1]), /WRONGTYPE/);
 
+  await assert.rejects(new RedisGuard(client.pipeline() as never).admit(lock, "second"), /must not be a pipeline/);
+
   // A resent write is applied once.
   const resending = new RedisGuard({ eval: (script, count, ...args) => client.eval(script, count, ...args).then(() => client.eval(script, count, ...args)) });
   assert.deepEqual(await resending.write(lock, "second", ["INCRBY", key, 2]), []);
