@@ -114,6 +114,17 @@ func TestCanceledWaitRevealsOnlyCausesThatAreNotItsResult(t *testing.T) {
 	}
 }
 
+func TestCanceledWaitDoesNotReportAnotherLeasesRevocation(t *testing.T) {
+	runDistantScene(t, time.Millisecond, func(s *distantScene) {
+		acquire(s.T, s.observer, "busy")
+		revoked := &client.LostError{Cause: client.CauseRevoked, Names: []string{"outer"}}
+		_, err := s.connect().Acquire(canceledAfter(time.Second, revoked), "busy", client.FailIfRevoked())
+		if !errors.Is(err, context.Canceled) || errors.As(err, new(*client.LostError)) {
+			s.Errorf("Acquire = %v, want context.Canceled and no *LostError", err)
+		}
+	})
+}
+
 func TestCallOnALockDoesNotReportAnotherLocksLoss(t *testing.T) {
 	runDistantScene(t, time.Millisecond, func(s *distantScene) {
 		l := acquire(s.T, s.connect(), "inner")
@@ -335,6 +346,20 @@ func TestShortDeadlineTellsABusyLockFromAnOutage(t *testing.T) {
 			s.proxy.Mend()
 		})
 	}
+}
+
+func TestKnownOutageDoesNotExtendADeadline(t *testing.T) {
+	runDistantScene(t, time.Millisecond, func(s *distantScene) {
+		c := s.connect()
+		s.proxy.Cut()
+		c.Get(s.Context(), "a")
+		ctx, cancel := context.WithTimeout(s.Context(), 100*time.Millisecond)
+		defer cancel()
+		start := time.Now()
+		if _, err := c.Acquire(ctx, "a"); !errors.Is(err, client.ErrUnavailable) || time.Since(start) != 100*time.Millisecond {
+			s.Errorf("Acquire = %v after %v, want ErrUnavailable after 100ms", err, time.Since(start))
+		}
+	})
 }
 
 func TestZeroLimitWarnsOnce(t *testing.T) {
