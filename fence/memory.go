@@ -2,10 +2,13 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/distlock/distlock/fence/internal/ctxerr"
 )
 
 // Memory guards resources in the current process. A write is a function that runs while
@@ -30,11 +33,15 @@ type resource struct {
 
 var _ Guard[func() error] = (*Memory)(nil)
 
+var results = ctxerr.Results(func(err error) bool {
+	return errors.As(err, new(*StaleError)) || errors.Is(err, ErrInvalidPass)
+})
+
 // Write runs write unless pass is stale. The effects of a function cannot be undone, so the
 // floor is stored first and remains even if write returns an error or panics.
 //
 // If ctx is done before the resource becomes free, write does not run and Write returns the
-// context's cause. Once write is running, it must observe ctx itself.
+// context's error, as described for Guard. Once write is running, it must observe ctx itself.
 func (m *Memory) Write(ctx context.Context, name string, pass Pass, write func() error) error {
 	return m.WriteAll(ctx, map[string]Pass{name: pass}, write)
 }
@@ -57,9 +64,6 @@ func (m *Memory) WriteAll(ctx context.Context, passes map[string]Pass, write fun
 		defer r.unlock()
 		all[i] = r
 	}
-	if err := context.Cause(ctx); err != nil { // ctx may have been canceled just as the lock became free
-		return err
-	}
 	next := make([]Token, len(names))
 	for i, name := range names {
 		var err error
@@ -81,7 +85,7 @@ func (m *Memory) Raise(ctx context.Context, name string, pass Pass) error {
 // Reset sets a resource's floor, even to a lower value. It is an operator's tool for
 // recovering after a bogus pass has raised the floor, or after tokens have restarted at 1.
 // Call it only when no earlier holder can still write. Set floor to the current holder's
-// token, or to 0 if the lock is free. If ctx is done first, Reset returns the context's cause.
+// token, or to 0 if the lock is free. If ctx is done first, Reset changes nothing.
 func (m *Memory) Reset(ctx context.Context, name string, floor Token) error {
 	r := m.resource(name)
 	if err := r.lock(ctx); err != nil {
@@ -105,9 +109,13 @@ func (m *Memory) Stored(name string) Token {
 func (r *resource) lock(ctx context.Context) error {
 	select {
 	case r.sem <- struct{}{}:
-		return nil
+		err := results.Err(ctx) // select chooses at random if ctx is done too
+		if err != nil {
+			r.unlock()
+		}
+		return err
 	case <-ctx.Done():
-		return context.Cause(ctx)
+		return results.Err(ctx)
 	}
 }
 
