@@ -78,7 +78,9 @@ func (c *cells) Read(_ context.Context, resource string) (string, error) {
 }
 
 func TestMemoryMeetsTheContract(t *testing.T) {
-	fencetest.Run(t, func(*testing.T) fencetest.Subject { return &cells{texts: map[string]string{}} })
+	newSubject := func(*testing.T) fencetest.Subject { return &cells{texts: map[string]string{}} }
+	fencetest.Run(t, newSubject)
+	fencetest.RunContextErrors(t, newSubject)
 }
 
 func exclusive(token fence.Token) fence.Pass { return fence.Pass{Token: token, Floor: token} }
@@ -133,8 +135,8 @@ func TestMemoryWaitIsCancelable(t *testing.T) {
 				ended := make(chan error)
 				go func() { ended <- wait(ctx, &guard) }()
 				cancel(gone)
-				if err := <-ended; err != gone {
-					t.Errorf("%v, want the context's cause", err)
+				if err := <-ended; !errors.Is(err, gone) || !errors.Is(err, context.Canceled) {
+					t.Errorf("%v, want the context's error and its cause", err)
 				}
 				return nil
 			})

@@ -24,7 +24,7 @@
 //   - A failed write is undone but its floor is kept, or is not undone but its floor is discarded.
 //   - A failed write is reported as successful or as rejected.
 //   - An interrupted write leaves its floor or its data behind.
-//   - A canceled context is ignored.
+//   - A context that is done is ignored, always or for certain causes.
 //
 // It cannot detect floors that are lost in a crash or failover, that expire, or that are evicted
 // only after many more resources. Nor can it detect writers that bypass the guard.
@@ -41,6 +41,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/distlock/distlock/fence"
 )
@@ -96,6 +97,19 @@ func Run(t *testing.T, open func(t *testing.T) Subject) {
 			}
 		})
 	}
+}
+
+// RunContextErrors checks the errors of calls whose context is done, as described for fence.Guard.
+// Each must match ctx.Err() and an ordinary cause, but not another call's rejection or timeout. A
+// guard that returns context.Cause(ctx) fails this test. It still protects its resources, so Run
+// does not include the test.
+func RunContextErrors(t *testing.T, open func(t *testing.T) Subject) {
+	t.Helper()
+	t.Run("ContextErrors", func(t *testing.T) {
+		if err := contextErrors(t.Context(), open(t)); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // alternating sends successive calls to two guards for the same store in turn.
@@ -404,21 +418,85 @@ func interrupted(ctx context.Context, s Subject) error {
 	return c.reads("a").write(exclusive(5), "b").reads("ab").rejected(exclusive(4), 5).write(exclusive(9), "c").reads("abc").err
 }
 
-// canceled checks that a call with a canceled context changes nothing.
-func canceled(ctx context.Context, s Subject) error {
+// doneContext is a context that is done before the call.
+type doneContext struct {
+	ctx     context.Context
+	foreign bool // its cause would pass for the call's own result
+}
+
+// anyError matches every target of errors.Is, and so stands for the errors that only the guard's own package knows.
+type anyError struct{}
+
+func (anyError) Error() string { return "any error of another call" }
+func (anyError) Is(error) bool { return true }
+
+// doneContexts returns contexts that have ended in various ways. Some have one of the earlier errors as their cause, as in an errgroup.
+func doneContexts(parent context.Context, earlier ...error) []doneContext {
+	canceledBy := func(cause error) context.Context {
+		ctx, cancel := context.WithCancelCause(parent)
+		cancel(cause)
+		return ctx
+	}
+	expiredBy := func(cause error) context.Context {
+		ctx, cancel := context.WithDeadlineCause(parent, time.Unix(1, 0), cause)
+		defer cancel()
+		return ctx
+	}
+	lost := errors.New("the lock was lost")
+	underLostLock, cancel := context.WithTimeout(canceledBy(lost), time.Hour)
+	defer cancel()
+	all := []doneContext{
+		{canceledBy(nil), false},
+		{underLostLock, false},
+		{expiredBy(nil), false},
+		{expiredBy(lost), false},
+		{canceledBy(context.DeadlineExceeded), true},
+		{canceledBy(anyError{}), true},
+	}
+	for _, err := range earlier {
+		if err != nil { // other checks report a missing rejection
+			all = append(all, doneContext{canceledBy(err), true}, doneContext{expiredBy(err), true})
+		}
+	}
+	return all
+}
+
+// callWhenDone writes and raises with each of doneContexts. Every call must fail with an error that
+// accept allows, and must change nothing.
+func callWhenDone(ctx context.Context, s Subject, accept func(doneContext, error) bool) error {
 	c := newScript(ctx, s, "r").write(exclusive(5), "a")
 	if c.err != nil {
 		return c.err
 	}
-	ended, cancel := context.WithCancel(ctx)
-	cancel()
-	if err := s.Write(ended, "r", exclusive(9), "late"); err == nil {
-		return errors.New("a write with a canceled context was accepted")
-	}
-	if err := s.Raise(ended, "r", exclusive(9)); err == nil {
-		return errors.New("a raise with a canceled context was accepted")
+	stale, invalid := s.Write(ctx, "r", exclusive(4), "stale"), s.Write(ctx, "r", fence.Pass{}, "invalid")
+	for _, done := range doneContexts(ctx, stale, invalid) {
+		for what, err := range map[string]error{
+			"Write": s.Write(done.ctx, "r", exclusive(9), "late"),
+			"Raise": s.Raise(done.ctx, "r", exclusive(9)),
+		} {
+			switch cause := context.Cause(done.ctx); {
+			case err == nil:
+				c.fail("%s was accepted although its context had ended with the cause %q", what, cause)
+			case !accept(done, err):
+				c.fail("%s = %q with the cause %q; want an error that matches %q, and the cause unless that is another call's result", what, err, cause, done.ctx.Err())
+			}
+		}
 	}
 	return c.reads("a").write(exclusive(5), "b").reads("ab").err
+}
+
+// canceled checks that a call whose context is done fails and changes nothing, whatever the cause.
+func canceled(ctx context.Context, s Subject) error {
+	return callWhenDone(ctx, s, func(doneContext, error) bool { return true })
+}
+
+// contextErrors implements RunContextErrors.
+func contextErrors(ctx context.Context, s Subject) error {
+	return callWhenDone(ctx, s, func(done doneContext, err error) bool {
+		rejected := isStale(err) || errors.Is(err, fence.ErrInvalidPass)
+		matchesCause := errors.Is(err, context.Cause(done.ctx))
+		return errors.Is(err, done.ctx.Err()) && !rejected && matchesCause != done.foreign
+	})
 }
 
 // concurrent races writers with different tokens, then checks that the floors from the first races

@@ -34,7 +34,8 @@ type mutant struct {
 
 	key   func(resource string) string
 	next  func(resource string, stored fence.Token, pass fence.Pass) (fence.Token, error)
-	times func(writes int) int // how often a write is applied
+	times func(writes int) int        // how often a write is applied
+	done  func(context.Context) error // the result of a call whose context is done
 
 	evicts   bool // only the newest floors are kept
 	raiseGap bool // the check and the raise are not atomic
@@ -65,7 +66,7 @@ func (s *store) guard(wrong func(*mutant)) *mutant {
 	m := &mutant{
 		store: s, wrong: wrong,
 		key: func(resource string) string { return resource }, next: fence.Next, times: func(int) int { return 1 },
-		failError: func(err error) error { return err },
+		failError: func(err error) error { return err }, done: context.Context.Err,
 	}
 	wrong(m)
 	return m
@@ -141,8 +142,8 @@ func (m *mutant) floor() map[string]fence.Token {
 
 func (m *mutant) apply(ctx context.Context, resource string, pass fence.Pass, check func(string, fence.Token, fence.Pass) (fence.Token, error),
 	text string, commit func(string, fence.Token) error) error {
-	if err := ctx.Err(); err != nil && !m.ignoresContext {
-		return err
+	if ctx.Err() != nil && !m.ignoresContext {
+		return m.done(ctx)
 	}
 	key := m.key(resource)
 	if m.localMu != nil {
@@ -315,11 +316,37 @@ func TestFaultyGuardsFail(t *testing.T) {
 		{"a killed write leaves its floor", "Interrupted", func(m *mutant) { m.killFloor = true }},
 		{"a killed write leaves its text", "Interrupted", func(m *mutant) { m.killText = true }},
 		{"a canceled context is ignored", "Canceled", func(m *mutant) { m.ignoresContext = true }},
+		{"the context's cause is taken for the store's reply", "Canceled", func(m *mutant) {
+			alreadyApplied := errors.New("already applied")
+			m.done = func(ctx context.Context) error {
+				if errors.Is(context.Cause(ctx), alreadyApplied) {
+					return nil
+				}
+				return ctx.Err()
+			}
+		}},
 	} {
 		t.Run(c.mistake, func(t *testing.T) {
 			if got := failingChecks(t, c.wrong, func(name string) bool { return name == c.by }); len(got) == 0 {
 				t.Errorf("%s misses the mistake; these checks catch it: %v", c.by, failingChecks(t, c.wrong, func(string) bool { return true }))
 			}
 		})
+	}
+}
+
+// TestWrongContextErrors checks that only RunContextErrors rejects a safe guard whose errors are imprecise.
+func TestWrongContextErrors(t *testing.T) {
+	for mistake, done := range map[string]func(context.Context) error{
+		"only the context's error": context.Context.Err,
+		"only the cause":           context.Cause,
+		"any cause":                func(ctx context.Context) error { return errors.Join(ctx.Err(), context.Cause(ctx)) },
+	} {
+		wrong := func(m *mutant) { m.done = done }
+		if contextErrors(t.Context(), newMutant(wrong)) == nil {
+			t.Errorf("%s: RunContextErrors misses the mistake", mistake)
+		}
+		if err := canceled(t.Context(), newMutant(wrong)); err != nil {
+			t.Errorf("%s: Run rejects the guard: %v", mistake, err)
+		}
 	}
 }
