@@ -272,3 +272,44 @@ func hashTags(t *testing.T, g *redisfence.Guard, slotOf func(string) string) {
 		seen[floor] = resource
 	}
 }
+
+// TestCauseIsNotAResult cancels calls with another write's error, before and during a script whose client returns the cause.
+func TestCauseIsNotAResult(t *testing.T) {
+	pass, set := fence.Pass{Token: 5, Floor: 5}, redisfence.Do("SET", "{r}", "x")
+	for what, call := range map[string]func(context.Context, *redisfence.Guard) error{
+		"Write": func(ctx context.Context, g *redisfence.Guard) error {
+			return g.Write(ctx, "r", pass, []redisfence.Command{set})
+		},
+		"Raise": func(ctx context.Context, g *redisfence.Guard) error { return g.Raise(ctx, "r", pass) },
+		"Reset": func(ctx context.Context, g *redisfence.Guard) error { return g.Reset(ctx, "r", 0) },
+		"Check": func(ctx context.Context, g *redisfence.Guard) error { return g.Check(ctx) },
+		"Do": func(ctx context.Context, g *redisfence.Guard) error {
+			_, err := g.Do(ctx, "r", pass, set)
+			return err
+		},
+		"Script": func(ctx context.Context, g *redisfence.Guard) error {
+			_, err := g.Script(ctx, "r", pass, "return 1", nil)
+			return err
+		},
+	} {
+		for cause, matches := range map[error]bool{redisfence.ErrRepliesLost: false, &fence.StaleError{}: false, errors.New("the lock was lost"): true} {
+			ctx, cancel := context.WithCancelCause(t.Context())
+			g := guard(t, func(ctx context.Context, _ string, _ []string, _ ...any) (any, error) {
+				cancel(cause)
+				return nil, context.Cause(ctx)
+			})
+			for _, when := range []string{"during", "before"} {
+				if err := call(ctx, g); !errors.Is(err, context.Canceled) || errors.Is(err, cause) != matches {
+					t.Errorf("%s = %v after a cancellation %s it with %q; want context.Canceled, and matching the cause: %v", what, err, when, cause, matches)
+				}
+			}
+		}
+	}
+}
+
+// TestEvalerErrorIsNotSuccess checks that only a reply from Redis confirms a write.
+func TestEvalerErrorIsNotSuccess(t *testing.T) {
+	if guardReturning(t, nil, redisfence.ErrRepliesLost, nil, nil).Raise(t.Context(), "r", fence.Pass{Token: 5, Floor: 5}) == nil {
+		t.Error("Raise = nil, want the Evaler's error")
+	}
+}
