@@ -20,7 +20,7 @@ var remoteFileSystem = flock.Remote
 // returns one joined error per problem, each with its remedy. It does not move or change
 // any files but its own.
 func (g *Guard) Check(ctx context.Context) error {
-	if err := context.Cause(ctx); err != nil {
+	if err := results.Err(ctx); err != nil {
 		return err
 	}
 	var faults []error

@@ -135,10 +135,12 @@ func contract(t *testing.T, as func(text string) Content, file string) {
 	if !explore.Long() {
 		fencetest.Races = 100
 	}
-	fencetest.Run(t, func(t *testing.T) fencetest.Subject {
+	newSubject := func(t *testing.T) fencetest.Subject {
 		dir := t.TempDir()
 		return &subject{Guard: open(t, dir), dir: dir, t: t, as: as, file: file}
-	})
+	}
+	fencetest.Run(t, newSubject)
+	fencetest.RunContextErrors(t, newSubject)
 }
 
 func TestFilesMeetTheContract(t *testing.T) { contract(t, asFile, "") }
@@ -368,7 +370,7 @@ func TestRaiseDoesNotWaitForAnUpload(t *testing.T) {
 	}
 }
 
-// TestCancelDuringWrite checks that a canceled write has no effect and returns the context's cause.
+// TestCancelDuringWrite checks that a canceled write has no effect and returns the context's error and its cause.
 func TestCancelDuringWrite(t *testing.T) {
 	gone := errors.New("the caller gave up")
 	for what, write := range map[string]func(context.Context, *Guard, Content) error{
@@ -386,7 +388,7 @@ func TestCancelDuringWrite(t *testing.T) {
 			cancel(gone)
 			return asFile("new")(path)
 		})
-		if got := contents(t, g); err != gone || got != "old" {
+		if got := contents(t, g); !errors.Is(err, gone) || !errors.Is(err, context.Canceled) || got != "old" {
 			t.Errorf("%s: %v; read %q", what, err, got)
 		}
 		if err := g.Raise(t.Context(), "r", pass(6)); err != nil {
