@@ -27,7 +27,7 @@ func (g *Guard) Check(ctx context.Context) error {
 		return err
 	}
 	if err := g.logBlocking(ctx); err != nil {
-		return fmt.Errorf("sqlfence: the check itself failed: %w", err)
+		return fmt.Errorf("sqlfence: the check itself failed: %w", results.Filter(ctx, err))
 	}
 	return nil
 }
@@ -60,7 +60,7 @@ type inspection struct {
 func inspect(ctx context.Context, db *sql.DB, d Dialect, table name, key string, floors []string, own bool) error {
 	conn, err := db.Conn(ctx)
 	if err != nil {
-		return err
+		return results.Filter(ctx, err)
 	}
 	defer conn.Close()
 	in := &inspection{Context: ctx, conn: conn, d: d, table: table, key: d.catalogName(key), own: own, names: []string{d.catalogName(table.last)}}
@@ -80,7 +80,7 @@ func inspect(ctx context.Context, db *sql.DB, d Dialect, table name, key string,
 		err = in.sqlite()
 	}
 	if err != nil {
-		in.fault("the check itself failed: %w", err)
+		in.fault("the check itself failed: %w", results.Filter(ctx, err))
 	}
 	return errors.Join(in.faults...)
 }

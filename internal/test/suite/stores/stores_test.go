@@ -453,7 +453,9 @@ func TestGuardRowMeetsTheContract(t *testing.T) {
 		t.Run(on.name, func(t *testing.T) {
 			t.Parallel()
 			db := on.open(t)
-			fencetest.Run(t, func(t *testing.T) fencetest.Subject { return rows{newTexts(t, on, db)} })
+			newSubject := func(t *testing.T) fencetest.Subject { return rows{newTexts(t, on, db)} }
+			fencetest.Run(t, newSubject)
+			fencetest.RunContextErrors(t, newSubject)
 		})
 	}
 }
@@ -463,11 +465,15 @@ func TestFenceColumnMeetsTheContract(t *testing.T) {
 		t.Run(on.name, func(t *testing.T) {
 			t.Parallel()
 			db := on.open(t)
-			fencetest.Run(t, func(t *testing.T) fencetest.Subject { return columns{newTexts(t, on, db)} })
+			newSubject := func(t *testing.T) fencetest.Subject { return columns{newTexts(t, on, db)} }
+			fencetest.Run(t, newSubject)
+			fencetest.RunContextErrors(t, newSubject)
 		})
 	}
 }
 
 func TestRedisMeetsTheContract(t *testing.T) {
-	fencetest.Run(t, func(t *testing.T) fencetest.Subject { return newValues(openRedis(t, redisServer)) })
+	newSubject := func(t *testing.T) fencetest.Subject { return newValues(openRedis(t, redisServer)) }
+	fencetest.Run(t, newSubject)
+	fencetest.RunContextErrors(t, newSubject)
 }
