@@ -188,9 +188,11 @@ func TestInterceptorsMeetTheContract(t *testing.T) {
 	if !explore.Long() {
 		fencetest.Races = 200
 	}
-	fencetest.Run(t, func(t *testing.T) fencetest.Subject {
+	newSubject := func(t *testing.T) fencetest.Subject {
 		return subject{connect(t, guarded(new(fence.Memory)), &texts{byName: map[string]string{}})}
-	})
+	}
+	fencetest.Run(t, newSubject)
+	fencetest.RunContextErrors(t, newSubject)
 }
 
 // rejection returns an error's code and ErrorInfo.
@@ -535,4 +537,42 @@ func Example() {
 	// Output:
 	// OK false
 	// FailedPrecondition true
+}
+
+// causeGuard returns the context's cause, as another module's guard may.
+type causeGuard struct{}
+
+func (causeGuard) Write(ctx context.Context, _ string, _ fence.Pass, _ func() error) error {
+	return context.Cause(ctx)
+}
+func (causeGuard) Raise(ctx context.Context, _ string, _ fence.Pass) error { return context.Cause(ctx) }
+
+// TestCauseIsNotARejection checks that a client is not told that its pass is stale because another pass was.
+func TestCauseIsNotARejection(t *testing.T) {
+	md := metadata.Pairs(grpcfence.KeyResource, "r", grpcfence.KeyToken, "7", grpcfence.KeyFloor, "7")
+	ctx, cancel := context.WithCancelCause(metadata.NewIncomingContext(t.Context(), md))
+	cancel(&fence.StaleError{Resource: "other", Token: 1, Stored: 2})
+	for _, method := range []string{"/Texts/Set", "/Texts/Get"} {
+		if _, err := guarded(causeGuard{}).Unary()(ctx, request("r"), &grpc.UnaryServerInfo{FullMethod: method}, nil); err != context.Canceled {
+			t.Errorf("%s = %v, want context.Canceled", method, err)
+		}
+	}
+}
+
+// TestCanceledStream checks that the error keeps its status, and matches the context's error and the lock's loss.
+func TestCanceledStream(t *testing.T) {
+	guard := new(fence.Memory)
+	conn := connect(t, guarded(guard), &texts{guard: guard, byName: map[string]string{}})
+	ctx, cancel := context.WithCancelCause(grpcfence.WithPass(t.Context(), "r", fence.Pass{Token: 7, Floor: 7}))
+	defer cancel(nil)
+	stream, err := conn.NewStream(ctx, &service.Streams[0], "/Texts/Stream")
+	if err != nil {
+		t.Fatal(err)
+	}
+	lost := errors.New("the lock was lost")
+	cancel(lost)
+	err = stream.RecvMsg(new(structpb.ListValue))
+	if status.Code(err) != codes.Canceled || !errors.Is(err, context.Canceled) || !errors.Is(err, lost) {
+		t.Errorf("RecvMsg = %v, want status Canceled, context.Canceled and the cause", err)
+	}
 }
