@@ -26,8 +26,10 @@
 //   - An interrupted write leaves its floor or its data behind.
 //   - A context that is done is ignored, always or for certain causes.
 //
-// It cannot detect floors that are lost in a crash or failover, that expire, or that are evicted
-// only after many more resources. Nor can it detect writers that bypass the guard.
+// [RunContextErrors] also checks the errors of canceled calls.
+//
+// The suite cannot detect floors that are lost in a crash or failover, that expire, or that are
+// evicted only after many more resources. Nor can it detect writers that bypass the guard.
 package fencetest
 
 import (
@@ -424,7 +426,8 @@ type doneContext struct {
 	foreign bool // its cause would pass for the call's own result
 }
 
-// anyError matches every target of errors.Is, and so stands for the errors that only the guard's own package knows.
+// anyError matches every target of errors.Is, and so stands for the errors that the guard's package exports.
+// Run does not use it, because it also matches private errors, which can never be a context's cause.
 type anyError struct{}
 
 func (anyError) Error() string { return "any error of another call" }
@@ -451,7 +454,6 @@ func doneContexts(parent context.Context, earlier ...error) []doneContext {
 		{expiredBy(nil), false},
 		{expiredBy(lost), false},
 		{canceledBy(context.DeadlineExceeded), true},
-		{canceledBy(anyError{}), true},
 	}
 	for _, err := range earlier {
 		if err != nil { // other checks report a missing rejection
@@ -461,15 +463,15 @@ func doneContexts(parent context.Context, earlier ...error) []doneContext {
 	return all
 }
 
-// callWhenDone writes and raises with each of doneContexts. Every call must fail with an error that
-// accept allows, and must change nothing.
-func callWhenDone(ctx context.Context, s Subject, accept func(doneContext, error) bool) error {
+// callWhenDone writes and raises with each of doneContexts, whose causes include the guard's own rejections
+// and moreCauses. Every call must fail with an error that accept allows, and must change nothing.
+func callWhenDone(ctx context.Context, s Subject, moreCauses []error, accept func(doneContext, error) bool) error {
 	c := newScript(ctx, s, "r").write(exclusive(5), "a")
 	if c.err != nil {
 		return c.err
 	}
 	stale, invalid := s.Write(ctx, "r", exclusive(4), "stale"), s.Write(ctx, "r", fence.Pass{}, "invalid")
-	for _, done := range doneContexts(ctx, stale, invalid) {
+	for _, done := range doneContexts(ctx, append(moreCauses, stale, invalid)...) {
 		for what, err := range map[string]error{
 			"Write": s.Write(done.ctx, "r", exclusive(9), "late"),
 			"Raise": s.Raise(done.ctx, "r", exclusive(9)),
@@ -487,12 +489,12 @@ func callWhenDone(ctx context.Context, s Subject, accept func(doneContext, error
 
 // canceled checks that a call whose context is done fails and changes nothing, whatever the cause.
 func canceled(ctx context.Context, s Subject) error {
-	return callWhenDone(ctx, s, func(doneContext, error) bool { return true })
+	return callWhenDone(ctx, s, nil, func(doneContext, error) bool { return true })
 }
 
 // contextErrors implements RunContextErrors.
 func contextErrors(ctx context.Context, s Subject) error {
-	return callWhenDone(ctx, s, func(done doneContext, err error) bool {
+	return callWhenDone(ctx, s, []error{anyError{}}, func(done doneContext, err error) bool {
 		rejected := isStale(err) || errors.Is(err, fence.ErrInvalidPass)
 		matchesCause := errors.Is(err, context.Cause(done.ctx))
 		return errors.Is(err, done.ctx.Err()) && !rejected && matchesCause != done.foreign

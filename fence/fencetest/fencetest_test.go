@@ -316,15 +316,8 @@ func TestFaultyGuardsFail(t *testing.T) {
 		{"a killed write leaves its floor", "Interrupted", func(m *mutant) { m.killFloor = true }},
 		{"a killed write leaves its text", "Interrupted", func(m *mutant) { m.killText = true }},
 		{"a canceled context is ignored", "Canceled", func(m *mutant) { m.ignoresContext = true }},
-		{"the context's cause is taken for the store's reply", "Canceled", func(m *mutant) {
-			alreadyApplied := errors.New("already applied")
-			m.done = func(ctx context.Context) error {
-				if errors.Is(context.Cause(ctx), alreadyApplied) {
-					return nil
-				}
-				return ctx.Err()
-			}
-		}},
+		{"an expired context is taken for success", "Canceled", func(m *mutant) { m.done = succeedsOn(context.DeadlineExceeded) }},
+		{"another call's error is taken for success", "Canceled", func(m *mutant) { m.done = succeedsOn(fence.ErrInvalidPass) }},
 	} {
 		t.Run(c.mistake, func(t *testing.T) {
 			if got := failingChecks(t, c.wrong, func(name string) bool { return name == c.by }); len(got) == 0 {
@@ -334,11 +327,22 @@ func TestFaultyGuardsFail(t *testing.T) {
 	}
 }
 
+// succeedsOn returns a mutant's done function that takes a certain cause for the store's confirmation.
+func succeedsOn(cause error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if errors.Is(context.Cause(ctx), cause) {
+			return nil
+		}
+		return ctx.Err()
+	}
+}
+
 // TestWrongContextErrors checks that only RunContextErrors rejects a safe guard whose errors are imprecise.
 func TestWrongContextErrors(t *testing.T) {
 	for mistake, done := range map[string]func(context.Context) error{
 		"only the context's error": context.Context.Err,
 		"only the cause":           context.Cause,
+		"a private error":          succeedsOn(errors.New("already applied")),
 		"any cause":                func(ctx context.Context) error { return errors.Join(ctx.Err(), context.Cause(ctx)) },
 	} {
 		wrong := func(m *mutant) { m.done = done }
