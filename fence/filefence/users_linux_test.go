@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/flock"
 )
 
 // asUser runs do with id as its file system user and group ID. Without root privileges, it runs do
@@ -174,5 +175,36 @@ func TestUserWithoutPermission(t *testing.T) {
 	})
 	if got, err := os.ReadFile(filepath.Join(dir, "r")); err == nil && string(got) != "a" {
 		t.Errorf("read %q", got)
+	}
+}
+
+// TestSetgidDirectory checks that versions and the guard's own files get the directory's group, even if
+// .fence was created before the directory became setgid.
+func TestSetgidDirectory(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give a directory to any group")
+	}
+	const group = 65532
+	for _, usedBefore := range []bool{false, true} {
+		dir := dirOwnedBy(t, group)
+		if usedBefore {
+			open(t, dir)
+		}
+		if err := os.Chmod(dir, 0o770|fs.ModeSetgid); err != nil {
+			t.Fatal(err)
+		}
+		g := open(t, dir)
+		if err := errors.Join(g.Write(t.Context(), "file", pass(5), asFile("a")), g.Write(t.Context(), "tree", pass(5), asDirectory("a"))); err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"file", "tree", "tree/sub", ".fence/file.lock", ".fence/file.token"} {
+			info, err := os.Stat(filepath.Join(dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := flock.Group(info); got != group {
+				t.Errorf("used before: %v: the group of %s is %d, want %d", usedBefore, name, got, group)
+			}
+		}
 	}
 }
