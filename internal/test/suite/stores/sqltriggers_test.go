@@ -102,6 +102,38 @@ func TestCommentDoesNotHideTheCondition(t *testing.T) {
 	}
 }
 
+// TestSetCannotEndTheStatement uses connections that run several statements at once.
+func TestSetCannotEndTheStatement(t *testing.T) {
+	options := map[sqlfence.Dialect]string{
+		sqlfence.PostgreSQL: "&default_query_exec_mode=simple_protocol",
+		sqlfence.MySQL:      "&multiStatements=true&interpolateParams=true",
+	}
+	for _, on := range databases {
+		t.Run(on.name, func(t *testing.T) {
+			ctx, dsn := t.Context(), on.dsn(t)+options[on.dialect]
+			if !strings.Contains(dsn, "?") {
+				dsn = strings.Replace(dsn, "&", "?", 1)
+			}
+			x := newTexts(t, on, openDSN(t, on.driver, dsn))
+			execute(t, x, "CREATE TABLE %[1]s_a (id INT PRIMARY KEY, note TEXT, fence BIGINT NOT NULL DEFAULT 0)", "INSERT INTO %[1]s_a VALUES (1, NULL, 9), (2, NULL, 9)")
+			column := sqlfence.Column{Dialect: on.dialect, Table: x.table + "_a", Key: "id"}
+			if err := column.Update(ctx, x.db, "r", pass(9), 1, "note = 'a;b' /* ; */ -- ;"); err != nil {
+				t.Errorf("with semicolons in a string and in comments: %v", err)
+			}
+			for _, set := range []string{"note = 'stale';", "note = 'stale'; -- done", "note = 'stale'\x00", "note = 'stale' /* to the end"} {
+				err := column.Update(ctx, x.db, "r", pass(1), 1, set)
+				var changed int
+				if err := x.db.QueryRowContext(ctx, "SELECT COUNT(*) FROM "+x.table+"_a WHERE note = 'stale'").Scan(&changed); err != nil {
+					t.Fatal(err)
+				}
+				if err == nil || changed != 0 {
+					t.Fatalf("Update with %q = %v and changed %d rows, want an error and no change", set, err, changed)
+				}
+			}
+		})
+	}
+}
+
 // TestCheckColumnNamedEpoch checks that Check reports a trigger that sets the column, but not one that
 // merely mentions its name.
 func TestCheckColumnNamedEpoch(t *testing.T) {
