@@ -889,3 +889,10 @@ func TestFileNames(t *testing.T) {
 		}
 	}
 }
+
+func TestStreamErrorIsUnchanged(t *testing.T) {
+	content := Stream(0o644, func(io.Writer) error { return io.ErrUnexpectedEOF })
+	if err := open(t, t.TempDir()).Write(t.Context(), "r", pass(5), content); err != io.ErrUnexpectedEOF {
+		t.Errorf("Write = %#v, want the function's error unchanged", err)
+	}
+}
