@@ -359,3 +359,9 @@ func TestPlaceholders(t *testing.T) {
 		}
 	}
 }
+
+func TestNoPassesAreInvalid(t *testing.T) {
+	if err := admitting(t, nil).WriteAll(t.Context(), nil, nil); !errors.Is(err, fence.ErrInvalidPass) {
+		t.Errorf("WriteAll = %v, want fence.ErrInvalidPass", err)
+	}
+}
