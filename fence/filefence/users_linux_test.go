@@ -181,10 +181,10 @@ func TestUserWithoutPermission(t *testing.T) {
 // TestSetgidDirectory checks that versions and the guard's own files get the directory's group, even if
 // .fence was created before the directory became setgid.
 func TestSetgidDirectory(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can give a directory to any group")
+	group := 65532
+	if os.Geteuid() != 0 { // only root can give a directory to any group
+		group = os.Getegid()
 	}
-	const group = 65532
 	for _, usedBefore := range []bool{false, true} {
 		dir := dirOwnedBy(t, group)
 		if usedBefore {

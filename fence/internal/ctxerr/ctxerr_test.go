@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"os"
 	"testing"
-	"time"
+	"testing/synctest"
 )
 
 var (
@@ -28,9 +28,12 @@ func canceledBy(cause error) context.Context {
 	return ctx
 }
 
-func expiredBy(cause error) context.Context {
-	ctx, cancel := context.WithDeadlineCause(context.Background(), time.Unix(1, 0), cause)
-	defer cancel()
+func expiredBy(t *testing.T, cause error) (ctx context.Context) {
+	synctest.Test(t, func(*testing.T) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(context.Background(), 0, cause)
+		cancel()
+	})
 	return ctx
 }
 
@@ -45,7 +48,7 @@ func TestMatches(t *testing.T) {
 		"another rejection":       {results.Err(canceledBy(errRejected)), []error{canceled}},
 		"another timeout":         {results.Err(canceledBy(expired)), []error{canceled}},
 		"another I/O timeout":     {results.Err(canceledBy(os.ErrDeadlineExceeded)), []error{canceled}},
-		"another cancellation":    {results.Err(expiredBy(canceled)), []error{expired}},
+		"another cancellation":    {results.Err(expiredBy(t, canceled)), []error{expired}},
 		"a late success":          {results.Filter(canceledBy(errLost), nil), nil},
 		"its own rejection":       {results.Filter(t.Context(), errRejected), []error{errRejected}},
 		"its own late rejection":  {results.Filter(canceledBy(errLost), errRejected), []error{canceled, errLost, errRejected}},
@@ -66,7 +69,7 @@ func TestMatches(t *testing.T) {
 
 // TestPlainErrorsAreNotWrapped checks that callers can still compare with == if the context has no cause.
 func TestPlainErrorsAreNotWrapped(t *testing.T) {
-	for _, ctx := range []context.Context{canceledBy(nil), expiredBy(nil)} {
+	for _, ctx := range []context.Context{canceledBy(nil), expiredBy(t, nil)} {
 		if own, filtered := results.Err(ctx), results.Filter(ctx, ctx.Err()); own != ctx.Err() || filtered != ctx.Err() {
 			t.Errorf("Err = %#v and Filter = %#v, want %#v", own, filtered, ctx.Err())
 		}
@@ -74,7 +77,7 @@ func TestPlainErrorsAreNotWrapped(t *testing.T) {
 }
 
 func TestTimeout(t *testing.T) {
-	if err := results.Err(expiredBy(errLost)); !os.IsTimeout(err) {
+	if err := results.Err(expiredBy(t, errLost)); !os.IsTimeout(err) {
 		t.Errorf("%q is not a timeout", err)
 	}
 	if err := results.Err(canceledBy(errLost)); os.IsTimeout(err) {

@@ -115,7 +115,8 @@ func TestSetCannotEndTheStatement(t *testing.T) {
 				dsn = strings.Replace(dsn, "&", "?", 1)
 			}
 			x := newTexts(t, on, openDSN(t, on.driver, dsn))
-			execute(t, x, "CREATE TABLE %[1]s_a (id INT PRIMARY KEY, note TEXT, fence BIGINT NOT NULL DEFAULT 0)", "INSERT INTO %[1]s_a VALUES (1, NULL, 9), (2, NULL, 9)")
+			execute(t, x, "CREATE TABLE %[1]s_a (id INT PRIMARY KEY, note TEXT, fence BIGINT NOT NULL DEFAULT 0)",
+				"INSERT INTO %[1]s_a VALUES (1, NULL, 9), (2, NULL, 9)")
 			column := sqlfence.Column{Dialect: on.dialect, Table: x.table + "_a", Key: "id"}
 			if err := column.Update(ctx, x.db, "r", pass(9), 1, "note = 'a;b' /* ; */ -- ;"); err != nil {
 				t.Errorf("with semicolons in a string and in comments: %v", err)
