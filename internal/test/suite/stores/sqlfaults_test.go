@@ -42,7 +42,8 @@ func TestColumnRunsOnce(t *testing.T) {
 		view bool
 		make []string
 	}{
-		{databases[1].name + ", a trigger", databases[1], false, []string{table, insert, "CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.at = NOW()"}},
+		{databases[1].name + ", a trigger", databases[1], false, []string{table, insert,
+			"CREATE TRIGGER %[1]s_t BEFORE UPDATE ON %[1]s_a FOR EACH ROW SET NEW.at = NOW()"}},
 		{databases[1].name + ", a trigger that logs", databases[1], false, []string{table, insert, "CREATE TABLE %[1]s_l (id INT AUTO_INCREMENT PRIMARY KEY)",
 			"CREATE TRIGGER %[1]s_t AFTER UPDATE ON %[1]s_a FOR EACH ROW INSERT INTO %[1]s_l VALUES ()"}},
 		{"PostgreSQL, redundant updates", databases[0], false, []string{table, insert,
@@ -313,7 +314,8 @@ var levels = map[*database][]string{
 
 func mysqlLevels() []string {
 	if isMariaDB {
-		return []string{"?tx_isolation=%27READ-COMMITTED%27", "?tx_isolation=%27REPEATABLE-READ%27", "?tx_isolation=%27SERIALIZABLE%27", "?innodb_snapshot_isolation=1"}
+		return []string{"?tx_isolation=%27READ-COMMITTED%27", "?tx_isolation=%27REPEATABLE-READ%27", "?tx_isolation=%27SERIALIZABLE%27",
+			"?innodb_snapshot_isolation=1"}
 	}
 	return []string{"?transaction_isolation=%27READ-COMMITTED%27", "?transaction_isolation=%27REPEATABLE-READ%27", "?transaction_isolation=%27SERIALIZABLE%27"}
 }

@@ -56,7 +56,8 @@ type target interface {
 
 // kinds lists every combination of store and guard.
 var kinds = []string{
-	"PostgreSQL row", "PostgreSQL column", databases[1].name + " row", databases[1].name + " column", "SQLite row", "SQLite column", "Redis", "file", "HTTP", "gRPC",
+	"PostgreSQL row", "PostgreSQL column", databases[1].name + " row", databases[1].name + " column", "SQLite row", "SQLite column",
+	"Redis", "file", "HTTP", "gRPC",
 }
 
 // connect opens a target.
