@@ -8,6 +8,7 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.CodingErrorAction;
 import java.time.Duration;
+import org.jspecify.annotations.Nullable;
 
 /** Validates the arguments that the server cannot check. */
 final class Arguments {
@@ -33,6 +34,11 @@ final class Arguments {
         ByteBuffer bytes = ByteBuffer.allocate(MAX_DETAIL);
         UTF_8.newEncoder().onMalformedInput(CodingErrorAction.REPLACE).encode(CharBuffer.wrap(detail), bytes, true);
         return UTF_8.decode(bytes.flip()).toString();
+    }
+
+    /** Accepts null as no text, because callers pass an exception's message. */
+    static String text(@Nullable String text) {
+        return text == null ? "" : text;
     }
 
     static Duration duration(String argument, Duration value, long leastMillis) {

@@ -55,6 +55,14 @@ class RunningTaskTest {
     }
 
     @Test
+    void nullPrefixIsLogged() throws Exception {
+        try (var log = new LogCapture()) {
+            new DistlockProvider(client, null, LockOptions.defaults());
+            log.await("prefix is null");
+        }
+    }
+
+    @Test
     void givenHoldIsCurrentUntilTheTaskThrows() throws Exception {
         try (Hold hold = client.acquire("given")) {
             assertThrows(ArithmeticException.class, () -> DistlockProvider.runWithHold(hold, () -> {

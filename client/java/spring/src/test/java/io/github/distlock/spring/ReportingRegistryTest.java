@@ -4,7 +4,9 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import io.github.distlock.Distlock;
+import io.github.distlock.LockOptions;
 import io.github.distlock.testing.HttpProxy;
+import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.time.Duration;
@@ -35,6 +37,15 @@ class ReportingRegistryTest {
             assertThat(releases.subList(0, 2)).allSatisfy(body -> assertThat(body).contains("\"java.io.IOException\"").doesNotContain("secret"));
             assertThat(releases.get(2)).contains("\"succeeded\":true");
             assertThat(releases.get(3)).doesNotContain("outcome");
+        }
+    }
+
+    @Test
+    void nullPrefixAndKeyAreReported() throws Exception {
+        try (var log = new LogCapture()) {
+            var registry = new ReportingRegistry((names, options) -> null, null, LockOptions.defaults());
+            log.await("prefix is null");
+            assertThrows(IllegalArgumentException.class, () -> registry.obtain(null));
         }
     }
 }

@@ -1,0 +1,57 @@
+package io.github.distlock;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.github.distlock.testing.LogCapture;
+import io.github.distlock.testing.TestServer;
+import java.time.Duration;
+import java.util.List;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+
+/** Tests the client with the values, exceptions and interrupts that its callers bring along. */
+class CallersTest {
+    private static final Duration HOUR = Duration.ofHours(1);
+    private static final LockOptions OPTIONS = LockOptions.defaults().ttl(HOUR);
+
+    @AutoClose
+    private static final TestServer SERVER = new TestServer();
+
+    @AutoClose
+    private final Distlock client = Distlock.builder(SERVER.url()).build();
+    @AutoClose
+    private final Distlock other = Distlock.builder(SERVER.url()).build();
+
+    @Test
+    void nullReasonMeansNone() throws Exception {
+        Hold recalled = client.acquire("null/recall", OPTIONS);
+        assertTrue(other.recall(other.holders("null/recall").get(0), HOUR, null));
+        assertEquals("", recalled.recalled().get().reason());
+        assertTrue(other.forceRelease("null/recall", recalled.token(), null));
+
+        Hold replaced = client.acquire("null/replace", OPTIONS);
+        replaced.recalled().thenRun(replaced::close);
+        other.acquire("null/replace", OPTIONS.replace(HOUR, null));
+        assertTrue(client.forceRelease("null/replace", null));
+    }
+
+    @Test
+    void nullFunctionsAreRejectedBeforeAnyRequest() {
+        DivideOptions options = DivideOptions.defaults();
+        client.close(); // a call that got any further would fail with CLOSED
+        assertThrows(NullPointerException.class, () -> client.elect("null", OPTIONS, null));
+        assertThrows(NullPointerException.class, () -> client.divide("null", null, (item, hold) -> {}, options));
+        assertThrows(NullPointerException.class, () -> client.divide("null", Items.fixed("a"), null, options));
+        assertThrows(NullPointerException.class, () -> client.divide("null", Items.fixed("a"), (item, hold) -> {}, null));
+    }
+
+    @Test
+    void nullListenerLogsTheWarnings() throws Exception {
+        try (var log = new LogCapture(); var node = Distlock.builder(SERVER.url()).onWarning(null).build()) {
+            node.session.warn(List.of(), "a warning");
+            log.await("a warning");
+        }
+    }
+}
