@@ -54,4 +54,13 @@ class CallersTest {
             log.await("a warning");
         }
     }
+
+    @Test
+    void handOverAfterAPlainRecallReleases() throws Exception {
+        Hold hold = client.acquire("plain", OPTIONS);
+        other.recall(other.holders("plain").get(0), HOUR, "maintenance");
+        assertThrows(IllegalArgumentException.class, () -> hold.handOver(-1, HOUR));
+        hold.handOver(hold.recalled().get().toLeaseId(), HOUR);
+        assertEquals(List.of(), other.holders("plain"));
+    }
 }
