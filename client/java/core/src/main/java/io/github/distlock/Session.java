@@ -5,6 +5,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /** The state that one client's parts share. Its monitor guards all of the client's leases, holds and acquisitions. */
@@ -29,6 +30,10 @@ final class Session implements Servers.Listener {
     /** Completes when a closed client has no calls or leases left. */
     private final CompletableFuture<Boolean> idle = new CompletableFuture<>();
     private final CompletableFuture<Boolean> disconnected = new CompletableFuture<>();
+    /** Set on the threads that elect and divide wait for. The client cannot become idle while one of them runs. */
+    private final ThreadLocal<Boolean> isWorkThread = ThreadLocal.withInitial(() -> false);
+    /** Completes when the last effective close or shutdown has stopped waiting for releases. */
+    private CompletableFuture<Boolean> closeWait = CompletableFuture.completedFuture(true);
     private boolean closed;
     private boolean leasesClosed;
 
@@ -49,6 +54,11 @@ final class Session implements Servers.Listener {
 
     void warn(List<String> names, String message) {
         Threads.execute(() -> onWarning.accept(new Warning(names, message)));
+    }
+
+    /** Records that elect or divide waits for the current thread, which must exit after its work. */
+    void markWorkThread() {
+        isWorkThread.set(true);
     }
 
     synchronized void checkOpen() {
@@ -81,31 +91,42 @@ final class Session implements Servers.Listener {
 
     /** Cancels the calls and deposes the leaders. All holds continue until they are released. */
     void shutdown() {
-        synchronized (this) {
-            if (closed) {
-                return;
-            }
-            stopAccepting();
-        }
-        awaitReleases();
+        stopAndWait(() -> !closed, this::stopAccepting);
     }
 
     /** Like shutdown, but frees the locks that do not outlive it. Their holders see a loss, because their work is no longer protected. */
     void close() {
-        synchronized (this) {
-            if (leasesClosed) {
-                return;
-            }
+        stopAndWait(() -> !leasesClosed, () -> {
             leasesClosed = true;
             stopAccepting();
             List.copyOf(leases).forEach(lease -> lease.close(closedLoss(lease.subject())));
             calls.stream().filter(call -> call.hold != null && !call.hold.inUse()).forEach(call -> call.abort(closedError()));
-        }
-        awaitReleases();
+        });
     }
 
     static LockLostException closedLoss(String subject) {
         return new LockLostException(subject, "closed", "", "the client was closed");
+    }
+
+    /** Takes a step of closing unless another call has, and waits for the releases either way, because the JVM may exit next. */
+    private void stopAndWait(BooleanSupplier isNeeded, Runnable stop) {
+        boolean isFirst;
+        CompletableFuture<Boolean> waited;
+        synchronized (this) {
+            isFirst = isNeeded.getAsBoolean();
+            if (isFirst) {
+                stop.run();
+                closeWait = new CompletableFuture<>();
+            }
+            waited = closeWait;
+        }
+        if (isFirst) {
+            awaitReleases(waited);
+        } else if (isWorkThread.get()) { // the first call is waiting for this thread
+            cleanup.awaitAll(cleanup.pending());
+        } else {
+            waited.join();
+        }
     }
 
     private void stopAccepting() {
@@ -134,13 +155,17 @@ final class Session implements Servers.Listener {
     }
 
     /** Gives aborted acquisitions and stopping work a moment to free their locks, because the JVM may exit next. */
-    private void awaitReleases() {
-        cleanup.await(idle, Cleanup.CLOSE_TIMEOUT);
+    private void awaitReleases(CompletableFuture<Boolean> waited) {
         List<CompletableFuture<?>> deliveries;
-        synchronized (this) { // a hold ends and starts its release under the monitor
-            deliveries = cleanup.pending();
+        try {
+            cleanup.await(idle, Cleanup.CLOSE_TIMEOUT);
+            synchronized (this) { // a hold ends and starts its release under the monitor
+                deliveries = cleanup.pending();
+            }
+            cleanup.awaitAll(deliveries);
+        } finally {
+            waited.complete(true); // before the wait for the threads, one of which may be in a second close
         }
-        cleanup.awaitAll(deliveries);
         if (idle.isDone() && Cleanup.allOf(deliveries).isDone()) { // a servlet container reports any thread that is left as a leak
             cleanup.await(disconnected, EXIT_TIMEOUT);
             Threads.awaitExit(EXIT_TIMEOUT);

@@ -83,6 +83,7 @@ final class Term {
     }
 
     private void lead(Leader leader) {
+        session.markWorkThread();
         try {
             leader.lead(hold);
         } catch (Throwable t) {

@@ -97,6 +97,7 @@ final class Worker {
     /** Starts a task that divide waits for. An exception from it ends divide. */
     Task start(String role, Body body) {
         var started = new Task("distlock-" + group + "-" + role, task -> {
+            session.markWorkThread();
             try {
                 body.run(task);
             } catch (Throwable t) {

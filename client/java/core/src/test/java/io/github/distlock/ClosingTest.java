@@ -13,6 +13,7 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
@@ -21,6 +22,10 @@ import org.junit.jupiter.api.Test;
 
 /** Tests that closing a client or lease frees no lock under running work. */
 class ClosingTest {
+    private interface Opener {
+        AutoCloseable open(Distlock client) throws InterruptedException;
+    }
+
     private static final Duration HOUR = Duration.ofHours(1);
     private static final LockOptions OPTIONS = LockOptions.defaults().ttl(HOUR);
     private static final LockOptions KEPT = OPTIONS.keepOnClose(true);
@@ -116,6 +121,93 @@ class ClosingTest {
             proxy.script("release", HttpProxy.refuse(7, "PERMISSION_DENIED"));
             node.acquire("refused", OPTIONS).close();
             log.await("the release of lock \"refused\"");
+        }
+    }
+
+    @Test
+    void secondCloseWaitsForTheRelease() throws Exception {
+        assertSecondCloseWaits("release", node -> node.acquire("twice", OPTIONS));
+        assertSecondCloseWaits("abandon", node -> {
+            Lease lease = node.lease(HOUR);
+            lease.acquire("twice");
+            return lease;
+        });
+        assertSecondCloseWaits("release", node -> {
+            node.acquire("twice", OPTIONS);
+            return node;
+        });
+    }
+
+    @Test
+    void secondShutdownWaitsForTheLeader() throws Exception {
+        var leading = new CountDownLatch(1);
+        var interrupted = new CountDownLatch(1);
+        var mayReturn = new CountDownLatch(1);
+        new Background<>(() -> {
+            client.elect("leader/twice", OPTIONS, hold -> {
+                leading.countDown();
+                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+                interrupted.countDown();
+                mayReturn.await();
+            });
+            return null;
+        });
+        leading.await();
+        var first = closeInBackground(Distlock::shutdown);
+        interrupted.await();
+        var second = closeInBackground(Distlock::shutdown);
+        second.awaitParked();
+        mayReturn.countDown();
+        second.result();
+        assertEquals(List.of(), other.holders("leader/twice"));
+        first.result();
+    }
+
+    @Test
+    void workThatClosesAgainDoesNotDelayItsRelease() throws Exception {
+        var working = new CountDownLatch(2);
+        Leader work = hold -> {
+            working.countDown();
+            assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+            client.close();
+        };
+        new Background<>(() -> {
+            client.elect("again/leader", OPTIONS, work);
+            return null;
+        });
+        new Background<>(() -> {
+            client.divide("again", Items.fixed("a"), (item, hold) -> work.lead(hold), DivideOptions.defaults().settle(Duration.ZERO));
+            return null;
+        });
+        working.await();
+        client.close();
+        assertEquals(List.of(), other.list("again/").locks());
+    }
+
+    /** Holds back the request that frees the lock "twice", and closes its owner again on an interrupted thread. */
+    private void assertSecondCloseWaits(String operation, Opener opener) throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            AutoCloseable owner = opener.open(node);
+            var sent = new CountDownLatch(1);
+            var mayArrive = new CountDownLatch(1);
+            proxy.script(operation, forward -> {
+                sent.countDown();
+                mayArrive.await();
+                return forward.call();
+            });
+            Callable<Boolean> close = () -> {
+                Thread.currentThread().interrupt();
+                owner.close();
+                return Thread.interrupted();
+            };
+            var first = new Background<>(close);
+            sent.await();
+            var second = new Background<>(close);
+            second.awaitParked();
+            mayArrive.countDown();
+            assertTrue(second.result(), "the interrupt must stay pending");
+            assertEquals(List.of(), other.holders("twice"));
+            first.result();
         }
     }
 
