@@ -63,4 +63,17 @@ class CallersTest {
         hold.handOver(hold.recalled().get().toLeaseId(), HOUR);
         assertEquals(List.of(), other.holders("plain"));
     }
+
+    @Test
+    void ignoredTtlIsLoggedOnce() throws Exception {
+        try (var log = new LogCapture(); Lease lease = client.lease(HOUR)) {
+            lease.acquire("ttl/default");
+            lease.acquire("ttl/same", OPTIONS);
+            assertEquals(0, log.count("has no effect"));
+            LockOptions shorter = OPTIONS.ttl(Duration.ofSeconds(30)).shared();
+            lease.acquire("ttl/first", shorter);
+            lease.acquire("ttl/second", shorter);
+            assertEquals(1, log.count("has no effect"));
+        }
+    }
 }

@@ -32,6 +32,11 @@ public final class LogCapture extends Handler implements AutoCloseable {
         }
     }
 
+    /** Counts the records so far whose message contains the text, except those that await has consumed. */
+    public long count(String text) {
+        return records.stream().filter(record -> record.getMessage().contains(text)).count();
+    }
+
     @Override
     public void publish(LogRecord record) {
         records.add(record);
