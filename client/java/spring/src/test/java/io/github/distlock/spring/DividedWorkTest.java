@@ -1,6 +1,7 @@
 package io.github.distlock.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import io.github.distlock.Distlock;
 import io.github.distlock.DivideOptions;
@@ -12,10 +13,13 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.Phaser;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.DisposableBean;
@@ -98,10 +102,68 @@ class DividedWorkTest {
 
     @Test
     void workerEndsWithItsClient() throws Exception {
-        worker(Items.fixed("a")).start();
+        DividedWork worker = worker(Items.fixed("a"));
+        worker.start();
         expect("started");
         mayReturn.release();
         client.close();
         Await.until("the worker has ended", () -> Thread.getAllStackTraces().keySet().stream().noneMatch(t -> t.getName().equals("distlock-divide-group")));
+        assertThat(worker.isRunning()).isFalse();
+    }
+
+    @Test
+    void workAndListMayStopTheirBean() throws Exception {
+        var bean = new AtomicReference<DividedWork>();
+        Items stoppingList = () -> {
+            bean.get().stop();
+            events.add("stopped");
+            return List.of();
+        };
+        var stoppedByWork = new DividedWork(client, "group", Items.fixed("a"), (item, hold) -> stoppingList.list(), OPTIONS);
+        for (DividedWork worker : List.of(worker(stoppingList), stoppedByWork)) {
+            bean.set(worker);
+            worker.start();
+            expect("stopped");
+            worker.stop();
+            assertThat(client.list("group/").locks()).isEmpty();
+        }
+    }
+
+    @Test
+    void twoBeansMayStopEachOther() throws Exception {
+        var beans = new CopyOnWriteArrayList<DividedWork>();
+        var bothWork = new Phaser(2);
+        for (int i = 0; i < 2; i++) {
+            int peer = 1 - i;
+            beans.add(new DividedWork(client, "group" + i, Items.fixed("a"), (item, hold) -> {
+                bothWork.arriveAndAwaitAdvance();
+                beans.get(peer).stop();
+                events.add("stopped");
+            }, OPTIONS));
+        }
+        beans.forEach(DividedWork::start);
+        expect("stopped", "stopped");
+        beans.forEach(DividedWork::stop);
+        assertThat(client.list("group").locks()).isEmpty();
+    }
+
+    @Test
+    void stopAlsoWaitsForAnEarlierWorker() throws Exception {
+        DividedWork worker = worker(Items.fixed("a"));
+        worker.start();
+        expect("started");
+        worker.stop(() -> {});
+        expect("interrupted");
+        worker.start();
+        worker.stop(() -> events.add("stopped"));
+        Await.until("only the first worker runs",
+                () -> Thread.getAllStackTraces().keySet().stream().filter(t -> t.getName().equals("distlock-divide-group")).count() == 1);
+        mayReturn.release();
+        expect("returned with the lock", "stopped");
+    }
+
+    @Test
+    void nullArgumentIsRejectedAtOnce() {
+        assertThrows(NullPointerException.class, () -> worker(null));
     }
 }
