@@ -1,16 +1,22 @@
 package io.github.distlock.spring;
 
 import io.github.distlock.Hold;
+import io.github.distlock.LockLostException;
 import io.github.distlock.LockOptions;
 import io.github.distlock.Locker;
 import java.time.Duration;
+import java.util.ConcurrentModificationException;
 import java.util.concurrent.TimeoutException;
+import org.jspecify.annotations.Nullable;
 import org.springframework.integration.util.CheckedCallable;
 import org.springframework.integration.util.CheckedRunnable;
 
 /**
  * A registry whose {@code executeLocked} reports how its work ended, as {@link Hold#recordOutcome} describes. It is a separate class,
  * because its methods name types that Spring Integration lacks before 6.2, where Spring could not inspect such a bean.
+ *
+ * <p>If the work throws and the lock was lost, {@code executeLocked} throws the work's exception, with the
+ * {@link ConcurrentModificationException} suppressed. It is the other way around if the work has only noticed a loss or an interrupt.
  */
 public final class ReportingRegistry extends DistlockRegistry {
     /** Creates a registry with the default options, whose lock names start with {@code spring/}. */
@@ -25,39 +31,32 @@ public final class ReportingRegistry extends DistlockRegistry {
 
     @Override
     public <E extends Throwable> void executeLocked(Object key, CheckedRunnable<E> work) throws E, InterruptedException {
-        super.executeLocked(key, reporting(key, asCallable(work)));
+        executeLocked(key, asCallable(work));
     }
 
     @Override
     public <T, E extends Throwable> T executeLocked(Object key, CheckedCallable<T, E> work) throws E, InterruptedException {
-        return super.executeLocked(key, reporting(key, work));
+        var job = new ReportedWork<>(obtain(key), work);
+        try {
+            return super.executeLocked(key, job);
+        } catch (ConcurrentModificationException e) {
+            throw job.rethrow(e);
+        }
     }
 
     @Override
     public <E extends Throwable> void executeLocked(Object key, Duration wait, CheckedRunnable<E> work) throws E, InterruptedException, TimeoutException {
-        super.executeLocked(key, wait, reporting(key, asCallable(work)));
+        executeLocked(key, wait, asCallable(work));
     }
 
     @Override
     public <T, E extends Throwable> T executeLocked(Object key, Duration wait, CheckedCallable<T, E> work) throws E, InterruptedException, TimeoutException {
-        return super.executeLocked(key, wait, reporting(key, work));
-    }
-
-    private <T, E extends Throwable> CheckedCallable<T, E> reporting(Object key, CheckedCallable<T, E> work) {
-        return () -> {
-            Hold hold = obtain(key).outermostHold();
-            if (hold == null) { // reentrant work is only a part of the job
-                return work.call();
-            }
-            try {
-                T result = work.call();
-                hold.recordOutcome(null);
-                return result;
-            } catch (Throwable failure) {
-                hold.recordOutcome(failure);
-                throw failure;
-            }
-        };
+        var job = new ReportedWork<>(obtain(key), work);
+        try {
+            return super.executeLocked(key, wait, job);
+        } catch (ConcurrentModificationException e) {
+            throw job.rethrow(e);
+        }
     }
 
     private static <E extends Throwable> CheckedCallable<Boolean, E> asCallable(CheckedRunnable<E> work) {
@@ -65,5 +64,46 @@ public final class ReportingRegistry extends DistlockRegistry {
             work.run();
             return true;
         };
+    }
+
+    /** Records the work's outcome, and keeps its exception, which Spring replaces if unlock throws. */
+    private static final class ReportedWork<T, E extends Throwable> implements CheckedCallable<T, E> {
+        private final RegistryLock lock;
+        private final CheckedCallable<T, E> work;
+        private @Nullable Throwable failure;
+
+        ReportedWork(RegistryLock lock, CheckedCallable<T, E> work) {
+            this.lock = lock;
+            this.work = work;
+        }
+
+        @Override
+        public T call() throws E {
+            Hold hold = lock.outermostHold();
+            try {
+                return work.call();
+            } catch (Throwable t) {
+                failure = t;
+                throw t;
+            } finally {
+                if (hold != null) { // reentrant work is only a part of the job
+                    hold.recordOutcome(failure);
+                }
+            }
+        }
+
+        /** Throws either the work's exception or the one that left executeLocked, and suppresses the other. */
+        @SuppressWarnings("unchecked")
+        RuntimeException rethrow(ConcurrentModificationException thrown) throws E {
+            if (failure == null || failure.equals(thrown)) {
+                throw thrown;
+            }
+            if (failure instanceof LockLostException || failure instanceof InterruptedException) {
+                thrown.addSuppressed(failure);
+                throw thrown;
+            }
+            failure.addSuppressed(thrown);
+            throw (E) failure;
+        }
     }
 }

@@ -10,6 +10,7 @@ import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.ConcurrentModificationException;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
@@ -46,6 +47,36 @@ class ReportingRegistryTest {
             var registry = new ReportingRegistry((names, options) -> null, null, LockOptions.defaults());
             log.await("prefix is null");
             assertThrows(IllegalArgumentException.class, () -> registry.obtain(null));
+        }
+    }
+
+    @Test
+    void lossDoesNotHideTheWorksException() throws Exception {
+        try (var server = new TestServer(); var client = Distlock.builder(server.url()).build()) {
+            var registry = new ReportingRegistry(client);
+            CheckedRunnable<IOException> losing = () -> {
+                server.breakLock("spring/job");
+                registry.obtain("job").hold().lost().join();
+            };
+            CheckedRunnable<IOException> failing = () -> {
+                losing.run();
+                throw new IOException();
+            };
+            CheckedRunnable<IOException> checking = () -> {
+                losing.run();
+                registry.obtain("job").hold().check();
+            };
+            var failure = assertThrows(IOException.class, () -> registry.executeLocked("job", failing));
+            assertThat(failure.getSuppressed()).singleElement().isInstanceOf(ConcurrentModificationException.class);
+            assertThrows(IOException.class, () -> registry.executeLocked("job", Duration.ofDays(1), failing));
+            assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", losing));
+            assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", checking));
+
+            var own = new ConcurrentModificationException();
+            CheckedRunnable<RuntimeException> modifying = () -> {
+                throw own;
+            };
+            assertThat(assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", modifying))).isSameAs(own);
         }
     }
 }
