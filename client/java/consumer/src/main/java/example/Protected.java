@@ -7,13 +7,16 @@ import io.github.distlock.StalePassException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
+import java.util.logging.Logger;
 import org.postgresql.ds.PGSimpleDataSource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests the guard against distlock's functions. Its arguments are JDBC_URL and a schema whose table t the lock "job" protects. */
@@ -35,6 +38,7 @@ public final class Protected {
         tests.successorEndsFrozenHolder();
         tests.springExceptionsAreConverted();
         tests.guardFollowsTheFunctions();
+        tests.writeWarnsOfAnOpenTransaction();
     }
 
     private void onlyNewestHolderWrites() throws SQLException {
@@ -72,6 +76,32 @@ public final class Protected {
         thrown(StalePassException.class, () -> write(job(9)));
         jdbc.execute("ALTER FUNCTION " + schema + ".gone RENAME TO distlock_guard");
         write(job(10));
+    }
+
+    private void writeWarnsOfAnOpenTransaction() {
+        List<String> warnings = new ArrayList<>();
+        Logger logger = Logger.getLogger("io.github.distlock.Distlock");
+        logger.setFilter(record -> warnings.add(record.getMessage()));
+        Runnable joiningWrite = () -> {
+            try {
+                guard.write(new TransactionAwareDataSourceProxy(database), job(10), connection -> insert(connection, 10));
+            } catch (SQLException e) {
+                throw new AssertionError(e);
+            }
+        };
+        inSpring(() -> {
+            jdbc.execute("SELECT 1"); // like a pool's test query
+            joiningWrite.run();
+        });
+        expect(List.of(), warnings);
+        for (int i = 0; i < 2; i++) {
+            inSpring(() -> {
+                jdbc.execute("CREATE TEMPORARY TABLE written () ON COMMIT DROP");
+                joiningWrite.run();
+            });
+        }
+        expect(1, warnings.size());
+        logger.setFilter(null);
     }
 
     private static Pass job(long token) {

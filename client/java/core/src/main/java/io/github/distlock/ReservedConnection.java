@@ -57,6 +57,15 @@ final class ReservedConnection implements AutoCloseable {
         return connection;
     }
 
+    /** Reports whether pgJDBC knows of an open transaction. JDBC has no such method, so with another driver this returns false. */
+    boolean isInTransaction() {
+        try {
+            return String.valueOf(identity.getClass().getMethod("getTransactionState").invoke(identity)).equals("OPEN");
+        } catch (ReflectiveOperationException e) {
+            return false;
+        }
+    }
+
     /** Ends the reservation before it closes the connection, which a pool may then reuse at once. */
     @Override
     public void close() throws SQLException {
