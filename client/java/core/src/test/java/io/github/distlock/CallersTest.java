@@ -1,6 +1,7 @@
 package io.github.distlock;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -8,8 +9,11 @@ import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 
 /** Tests the client with the values, exceptions and interrupts that its callers bring along. */
 class CallersTest {
@@ -75,5 +79,39 @@ class CallersTest {
             lease.acquire("ttl/second", shorter);
             assertEquals(1, log.count("has no effect"));
         }
+    }
+
+    @Test
+    void interruptedThreadEndsNoHoldOfAnother() throws Exception {
+        Hold hold = other.acquire("interrupted", OPTIONS);
+        Holder holder = client.holders("interrupted").get(0);
+        List<Executable> calls = List.of(() -> client.forceRelease("interrupted", ""), () -> client.forceRelease("interrupted", hold.token(), ""),
+                () -> client.recall(holder, Duration.ZERO, ""), () -> client.acquire("interrupted", OPTIONS.replace(Duration.ZERO, "")));
+        for (Executable call : calls) {
+            Thread.currentThread().interrupt();
+            assertThrows(InterruptedException.class, call);
+        }
+        assertEquals(List.of(holder), client.holders("interrupted"));
+    }
+
+    @Test
+    void leadersExceptionIsNeverItsOwnLoss() throws Exception {
+        List<Hold> terms = new CopyOnWriteArrayList<>();
+        var failure = assertThrows(ExecutionException.class, () -> client.elect("terms", OPTIONS, hold -> {
+            terms.add(hold);
+            if (terms.size() == 1) {
+                SERVER.breakLock("terms");
+            }
+            throw terms.get(0).lost().join();
+        }));
+        assertInstanceOf(LockLostException.class, failure.getCause());
+        assertEquals(2, terms.size());
+    }
+
+    @Test
+    void shortWaitForAHeldLockIsNoOutage() throws Exception {
+        other.acquire("short", OPTIONS);
+        assertThrows(NotAcquiredException.class, () -> client.acquire("short", OPTIONS.maxWait(Duration.ofNanos(1))));
+        assertThrows(NotAcquiredException.class, () -> client.acquire("short", OPTIONS.maxWait(Duration.ofMillis(1))));
     }
 }
