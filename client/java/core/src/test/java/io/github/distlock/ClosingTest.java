@@ -139,6 +139,21 @@ class ClosingTest {
     }
 
     @Test
+    void onlyTheFirstReleaseReportsATimeout() throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            Hold hold = node.acquire("timeout", OPTIONS);
+            var mayArrive = new CountDownLatch(1);
+            proxy.script("release", forward -> {
+                mayArrive.await();
+                return forward.call();
+            });
+            assertThrows(UnavailableException.class, () -> hold.release(Duration.ZERO));
+            hold.release(Duration.ZERO);
+            mayArrive.countDown();
+        }
+    }
+
+    @Test
     void secondShutdownWaitsForTheLeader() throws Exception {
         var leading = new CountDownLatch(1);
         var interrupted = new CountDownLatch(1);
