@@ -22,14 +22,15 @@ import java.util.stream.Collectors;
  */
 public final class TestServer implements AutoCloseable {
     private static final Pattern HTTP_PORT = Pattern.compile("\"http\":\"127.0.0.1:(\\d+)\"");
+    private static final String READY = "\"msg\":\"distlock serves\"";
 
     private final Process process;
     private final int port;
 
     /**
-     * Starts a server with any extra flags, and waits until it is ready.
+     * Starts a server with any extra flags, and waits until it is ready. Its log is discarded, so the log flags have no effect.
      *
-     * @throws UncheckedIOException if the binary is missing, or the server exits
+     * @throws UncheckedIOException if the binary is missing, the server exits, or it does not serve HTTP on 127.0.0.1
      */
     public TestServer(String... flags) {
         process = start(flags);
@@ -92,8 +93,9 @@ public final class TestServer implements AutoCloseable {
     private static Process start(String... flags) {
         String binary = System.getProperty("distlock.binary", System.getenv().getOrDefault("DISTLOCK_BINARY", ""));
         List<String> command = new ArrayList<>(List.of(binary.isEmpty() ? "distlock" : binary, "serve", "--in-memory", "--run-async",
-                "--log-format", "json", "--address", "127.0.0.1", "--port", "0", "--http-address", "127.0.0.1:0"));
+                "--address", "127.0.0.1", "--port", "0", "--http-address", "127.0.0.1:0"));
         command.addAll(List.of(flags));
+        command.addAll(List.of("--log-format", "json", "--log-level", "info")); // last, because readPort needs them
         var builder = new ProcessBuilder(command).redirectErrorStream(true);
         builder.environment().keySet().removeIf(name -> name.startsWith("DISTLOCK_")); // they configure the developer's own cluster
         try {
@@ -125,6 +127,9 @@ public final class TestServer implements AutoCloseable {
             Matcher port = HTTP_PORT.matcher(line);
             if (port.find()) {
                 return Integer.parseInt(port.group(1));
+            }
+            if (line.contains(READY)) {
+                throw new IOException("the distlock server does not serve HTTP on 127.0.0.1; remove --http-address, or pass 127.0.0.1:PORT");
             }
             seen.append(line).append('\n');
         }

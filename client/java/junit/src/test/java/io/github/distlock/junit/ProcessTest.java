@@ -89,6 +89,13 @@ class ProcessTest {
     }
 
     @Test
+    void flagsCannotMakeTheStartHang() {
+        new TestServer("--log-level", "error", "--log-format", "console").close();
+        String message = assertThrows(UncheckedIOException.class, () -> new TestServer("--http-address", "none")).getMessage();
+        assertTrue(message.contains("--http-address"), message);
+    }
+
+    @Test
     void failedStartShowsTheLog() {
         String message = assertThrows(UncheckedIOException.class, () -> new TestServer("--misspelled")).getMessage();
         assertTrue(message.contains("--misspelled"), message);
