@@ -57,6 +57,8 @@ class RunningTaskTest {
     @Test
     void nullPrefixIsLogged() throws Exception {
         try (var log = new LogCapture()) {
+            new DistlockProvider(client, "", LockOptions.defaults());
+            assertEquals(0, log.count("prefix is null"));
             new DistlockProvider(client, null, LockOptions.defaults());
             log.await("prefix is null");
         }

@@ -44,6 +44,8 @@ class ReportingRegistryTest {
     @Test
     void nullPrefixAndKeyAreReported() throws Exception {
         try (var log = new LogCapture()) {
+            new ReportingRegistry((names, options) -> null, "", LockOptions.defaults());
+            assertThat(log.count("prefix is null")).isZero();
             var registry = new ReportingRegistry((names, options) -> null, null, LockOptions.defaults());
             log.await("prefix is null");
             assertThrows(IllegalArgumentException.class, () -> registry.obtain(null));
