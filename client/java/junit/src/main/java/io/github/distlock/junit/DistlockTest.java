@@ -14,7 +14,8 @@ import org.junit.jupiter.api.extension.ExtendWith;
  *
  * <ul>
  *   <li>{@link io.github.distlock.testing.TestServer}, to break a lock. Do not close it.
- *   <li>{@link io.github.distlock.Distlock}, a new client. It is closed after the test, or after the class if {@code @BeforeAll} declares it.
+ *   <li>{@link io.github.distlock.Distlock}, a new client, unless the parameter has an annotation. It is closed after the test, or after
+ *       the class if {@code @BeforeAll} declares it. That spares holds with {@code keepOnClose}, such as Spring's locks, so release those.
  * </ul>
  */
 @Documented
