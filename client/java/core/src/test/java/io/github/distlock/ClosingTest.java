@@ -154,6 +154,29 @@ class ClosingTest {
     }
 
     @Test
+    void leaderThatReleasesAfterAShutdownSeesItsLoss() throws Exception {
+        var leading = new CountDownLatch(1);
+        var thrown = new CompletableFuture<LockLostException>();
+        new Background<>(() -> {
+            client.elect("leader/releases", OPTIONS, hold -> {
+                leading.countDown();
+                assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+                try {
+                    hold.close();
+                    thrown.complete(null);
+                } catch (LockLostException e) {
+                    thrown.complete(e);
+                }
+            });
+            return null;
+        });
+        leading.await();
+        client.shutdown();
+        assertInstanceOf(LockLostException.class, thrown.get());
+        assertEquals(List.of(), other.holders("leader/releases"));
+    }
+
+    @Test
     void secondShutdownWaitsForTheLeader() throws Exception {
         var leading = new CountDownLatch(1);
         var interrupted = new CountDownLatch(1);
