@@ -1,7 +1,6 @@
 package io.github.distlock.spring;
 
 import io.github.distlock.Hold;
-import io.github.distlock.LockLostException;
 import io.github.distlock.LockOptions;
 import io.github.distlock.Locker;
 import java.time.Duration;
@@ -15,8 +14,8 @@ import org.springframework.integration.util.CheckedRunnable;
  * A registry whose {@code executeLocked} reports how its work ended, as {@link Hold#recordOutcome} describes. It is a separate class,
  * because its methods name types that Spring Integration lacks before 6.2, where Spring could not inspect such a bean.
  *
- * <p>If the work throws and the lock was lost, {@code executeLocked} throws the work's exception, with the
- * {@link ConcurrentModificationException} suppressed. It is the other way around if the work has only noticed a loss or an interrupt.
+ * <p>If the work throws and the lock was lost, {@code executeLocked} throws the {@link ConcurrentModificationException} of
+ * {@link RegistryLock#unlock}, with the work's exception suppressed.
  */
 public final class ReportingRegistry extends DistlockRegistry {
     /** Creates a registry with the default options, whose lock names start with {@code spring/}. */
@@ -40,7 +39,7 @@ public final class ReportingRegistry extends DistlockRegistry {
         try {
             return super.executeLocked(key, job);
         } catch (ConcurrentModificationException e) {
-            throw job.rethrow(e);
+            throw job.withFailure(e);
         }
     }
 
@@ -55,7 +54,7 @@ public final class ReportingRegistry extends DistlockRegistry {
         try {
             return super.executeLocked(key, wait, job);
         } catch (ConcurrentModificationException e) {
-            throw job.rethrow(e);
+            throw job.withFailure(e);
         }
     }
 
@@ -92,18 +91,12 @@ public final class ReportingRegistry extends DistlockRegistry {
             }
         }
 
-        /** Throws either the work's exception or the one that left executeLocked, and suppresses the other. */
-        @SuppressWarnings("unchecked")
-        RuntimeException rethrow(ConcurrentModificationException thrown) throws E {
-            if (failure == null || failure.equals(thrown)) {
-                throw thrown;
-            }
-            if (failure instanceof LockLostException || failure instanceof InterruptedException) {
+        /** Adds the work's exception to the one that left executeLocked. */
+        ConcurrentModificationException withFailure(ConcurrentModificationException thrown) {
+            if (failure != null && !failure.equals(thrown)) {
                 thrown.addSuppressed(failure);
-                throw thrown;
             }
-            failure.addSuppressed(thrown);
-            throw (E) failure;
+            return thrown;
         }
     }
 }

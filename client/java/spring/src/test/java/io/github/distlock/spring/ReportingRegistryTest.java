@@ -64,15 +64,11 @@ class ReportingRegistryTest {
                 losing.run();
                 throw new IOException();
             };
-            CheckedRunnable<IOException> checking = () -> {
-                losing.run();
-                registry.obtain("job").hold().check();
-            };
-            var failure = assertThrows(IOException.class, () -> registry.executeLocked("job", failing));
-            assertThat(failure.getSuppressed()).singleElement().isInstanceOf(ConcurrentModificationException.class);
-            assertThrows(IOException.class, () -> registry.executeLocked("job", Duration.ofDays(1), failing));
-            assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", losing));
-            assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", checking));
+            var loss = assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", failing));
+            assertThat(loss.getSuppressed()).singleElement().isInstanceOf(IOException.class);
+            loss = assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", Duration.ofDays(1), failing));
+            assertThat(loss.getSuppressed()).singleElement().isInstanceOf(IOException.class);
+            assertThat(assertThrows(ConcurrentModificationException.class, () -> registry.executeLocked("job", losing)).getSuppressed()).isEmpty();
 
             var own = new ConcurrentModificationException();
             CheckedRunnable<RuntimeException> modifying = () -> {
