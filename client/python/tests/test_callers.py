@@ -80,3 +80,60 @@ def test_signal_handlers_error_is_not_taken_for_a_refusal(client: distlock.Clien
     monkeypatch.setattr(thread._mailbox, "post_and_wait", interrupted)
     pytest.raises(distlock.LostError, client.lock("interrupted").acquire)
     client.lock("interrupted", wait=PATIENCE).acquire()
+
+
+CHANGES = {
+    "acquire": lambda client, lock: client.lock("b").acquire(),
+    "force_release": lambda client, lock: client.force_release("a"),
+    "lease": lambda client, lock: client.lease(),
+    "recall": lambda client, lock: client.recall("a"),
+    "set_metadata": lambda client, lock: lock.set_metadata({}),
+    "set_value": lambda client, lock: lock.set_value("new"),
+}
+
+
+async def call_when_cancelled(call: Any) -> None:
+    """Calls a function with a cancellation pending, as after Ctrl-C in asyncio.run, and lets its requests arrive."""
+
+    async def run() -> None:
+        task.cancel()
+        await call()
+
+    task = asyncio.ensure_future(run())
+    await asyncio.sleep(0.5)
+    assert task.cancelled()
+
+
+@pytest.mark.parametrize("name", CHANGES)
+@virtual
+async def test_cancelled_call_sends_nothing(net: Network, name: str) -> None:
+    client = connect(A)
+    lock = await client.lock("a").acquire()
+    net.servers[A].calls.clear()
+    await call_when_cancelled(lambda: CHANGES[name](client, lock))
+    assert not net.servers[A].calls
+
+
+@virtual
+async def test_cancelled_release_takes_effect(net: Network) -> None:
+    lock = await connect(A).lock("a").acquire()
+    await call_when_cancelled(lock.release)
+    assert net.servers[A].calls["Release"]
+
+
+@virtual
+async def test_second_close_waits_for_the_releases(net: Network) -> None:
+    client = connect(A)
+    await client.lock("a").acquire()
+    net.servers[A].delay, began = 1, net.time()
+    await call_when_cancelled(client.close)
+    await client.close()
+    assert net.time() - began >= 1
+
+
+@virtual
+async def test_short_wait_gets_a_late_refusal(net: Network) -> None:
+    net.servers[A].held, net.servers[A].delay = ["a"], 0.3
+    with pytest.raises(distlock.NotAcquiredError) as refused:
+        await connect(A).lock("a", wait=0.1).acquire()
+    assert refused.value.reason == "WAIT_TIMEOUT"
