@@ -1,14 +1,15 @@
 """Tests that the client leaves its caller's exceptions, cancellations and arguments as they are."""
 
 import asyncio
-from typing import Any, Iterator
+import threading
+from typing import Any, AsyncIterator, Iterator
 
 import pytest
 from network import Network
 from test_endpoints import A, connect, net, virtual  # noqa: F401
 
 import distlock
-from distlock import thread, worker
+from distlock import callbacks, thread, worker
 
 PATIENCE = 20
 
@@ -137,3 +138,37 @@ async def test_short_wait_gets_a_late_refusal(net: Network) -> None:
     with pytest.raises(distlock.NotAcquiredError) as refused:
         await connect(A).lock("a", wait=0.1).acquire()
     assert refused.value.reason == "WAIT_TIMEOUT"
+
+
+async def coroutine(*_: object) -> None:
+    pass
+
+
+def generator(*_: object) -> Iterator[None]:
+    yield
+
+
+async def async_generator(*_: object) -> AsyncIterator[None]:
+    yield
+
+
+@pytest.mark.parametrize("function", (coroutine, generator, async_generator))
+def test_function_that_would_not_run_is_refused(function: Any, client: distlock.Client) -> None:
+    stopped = threading.Event()
+    stopped.set()
+    pytest.raises(distlock.InvalidError, client.elect, "lazy", "", function).match("lead: is a")
+    pytest.raises(distlock.InvalidError, client.divide, "lazy", ["a"], function, stop=stopped).match("work: is a")
+
+
+def test_returned_coroutine_is_a_failure(client: distlock.Client) -> None:
+    pytest.raises(distlock.InvalidError, client.elect, "wrapped", "", lambda _: coroutine()).match("returned a coroutine")
+    assert list(client.elect("wrapped", "", lambda _: (n for n in [1]), wait=0)) == [1]
+    stop, errors = threading.Event(), []
+
+    def work(*_: object) -> Any:
+        stop.set()
+        return coroutine()
+
+    client.divide("wrapped", ["a"], work, settle=0, stop=stop, on_error=lambda _, error: errors.append(error))
+    callbacks.flush_callbacks(PATIENCE)
+    assert "returned a coroutine" in str(errors)
