@@ -172,3 +172,15 @@ def test_returned_coroutine_is_a_failure(client: distlock.Client) -> None:
     client.divide("wrapped", ["a"], work, settle=0, stop=stop, on_error=lambda _, error: errors.append(error))
     callbacks.flush_callbacks(PATIENCE)
     assert "returned a coroutine" in str(errors)
+
+
+def test_none_is_an_empty_detail_or_reason(client: distlock.Client) -> None:
+    with pytest.raises(OSError), client.lock("none") as lock:
+        lock.set_outcome(False, None)
+        client.recall("none", within=PATIENCE, why=None)  # type: ignore[arg-type]
+        raise OSError
+
+
+def test_invalid_reason_ends_a_replacement(client: distlock.Client) -> None:
+    with client.lock("replaced", owner="old"), pytest.raises(distlock.InvalidError, match="why: must be a str"):
+        client.lock("replaced", wait=PATIENCE, replace=distlock.Replace(1, KeyError())).acquire()  # type: ignore[arg-type]
