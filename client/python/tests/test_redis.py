@@ -5,6 +5,7 @@ import contextlib
 import pathlib
 import subprocess
 import time
+import types
 from typing import Any, Iterator
 
 import pytest
@@ -68,7 +69,7 @@ def test_large_counters_are_returned_as_integers(distlock_server: str, store: An
     guard = distlock.RedisGuard(store)
     number, fields = guard.key("orders/42", "number"), guard.key("orders/42", "fields")
     with distlock.Client(distlock_server) as client, client.lock("orders/42") as lock:
-        assert guard.write(lock, "orders/42", ("INCRBY", number, 2**53 + 1), ("incr", number), ("HINCRBY", fields, "f", 2**60 + 1), ("GET", number)) == [
+        assert guard.write(lock, "orders/42", ("INCRBY", number, 2**53 + 1), (b"incr", number), ("HINCRBY", fields, "f", 2**60 + 1), ("GET", number)) == [
             2**53 + 1,
             2**53 + 2,
             2**60 + 1,
@@ -126,3 +127,29 @@ def test_asynchronous_client(distlock_server: str, store: Any) -> None:
     assert store.get("n") == b"4"
     with pytest.raises(distlock.InvalidError, match="is synchronous"):
         distlock.AsyncRedisGuard(store)
+
+
+PASS = distlock.RequestPass({"Distlock-Resource": "job", "Distlock-Token": "7", "Distlock-Floor": "7"}, "job")
+
+
+def test_pipeline_is_refused_before_it_queues_the_write(store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    pipeline, async_pipeline = store.pipeline(), redis.asyncio.Redis(unix_socket_path=store.connection_pool.connection_kwargs["path"]).pipeline()
+    for kind in type(pipeline), type(async_pipeline):
+        monkeypatch.setattr(kind, "__getitem__", None, raising=False)  # so that a failure cannot use all memory
+    guard = distlock.RedisGuard(pipeline)
+    pytest.raises(distlock.InvalidError, guard.write, PASS, "job", ("INCR", "n")).match("pipeline")
+    pytest.raises(distlock.InvalidError, asyncio.run, distlock.AsyncRedisGuard(async_pipeline).raise_floor(PASS, "job")).match("pipeline")
+    assert len(pipeline) == len(async_pipeline) == 0
+    pipeline.watch("n")
+    assert guard.write(PASS, "job", ("INCR", "n")) == [1]
+    pipeline.multi()
+    pytest.raises(distlock.InvalidError, guard.raise_floor, PASS, "job").match("pipeline")
+    pipeline.reset()
+    wrapped = distlock.RedisGuard(types.SimpleNamespace(eval=pipeline.eval))
+    pytest.raises(distlock.InvalidError, wrapped.raise_floor, PASS, "job").match("returned a Pipeline")
+
+
+def test_binary_floor_is_reported_as_damaged(store: Any) -> None:
+    guard = distlock.RedisGuard(store)
+    store.set(guard.floor_key("job"), b"\xff")
+    pytest.raises(distlock.DistlockError, guard.raise_floor, PASS, "job").match("damaged")
