@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import pathlib
 import sqlite3
+import types
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable, Iterator, Tuple
@@ -85,6 +86,50 @@ def test_raw_connections(unprotected: Database, driver: str, wrapped: bool) -> N
         with pytest.raises(distlock.StaleError):
             write(guard, connection, unprotected.insert(4), token=6)
     assert unprotected.tokens() == [2, 3]
+
+
+@pytest.mark.parametrize("driver", ["django", "psycopg2", "psycopg", "pg8000"])
+def test_callers_cursor_keeps_its_results(database: Database, driver: str) -> None:
+    if driver == "django":
+        transaction.set_autocommit(False)
+    with contextlib.closing(connections["default"] if driver == "django" else engine(driver).raw_connection()) as connection:
+        with database.guard.write(connection, Pass(7), "job") as cursor:
+            cursor.execute(f"DELETE FROM {database.table}")
+        assert cursor.rowcount == 0
+        cursor = connection.cursor()
+        cursor.execute("SELECT 1 UNION ALL SELECT 2")
+        database.guard.admit(cursor, Pass(7), "job").confirm()
+        assert (cursor.rowcount, [row[0] for row in cursor.fetchall()]) == (2, [1, 2])
+
+
+def test_cursor_that_hides_its_connection(database: Database) -> None:
+    class Cursor:
+        def __init__(self) -> None:
+            self.inner = raw.cursor()
+            self.execute, self.fetchall, self.close = self.inner.execute, self.inner.fetchall, self.inner.close
+
+    with contextlib.closing(engine("psycopg2").raw_connection()) as raw:
+        connection = types.SimpleNamespace(cursor=Cursor, commit=raw.commit, rollback=raw.rollback)
+        with database.guard.write(connection, Pass(7), "job") as cursor:
+            cursor.execute(f"DELETE FROM {database.table}")
+        assert cursor.inner.rowcount == 0
+
+
+def test_client_cursor_prepares_no_statement(database: Database) -> None:
+    with psycopg.connect(DSN, prepare_threshold=0) as connection:
+        cursor = psycopg.ClientCursor(connection)
+        count = "SELECT COUNT(*) FROM pg_prepared_statements"
+        before = cursor.execute(count).fetchone()
+        database.guard.admit(cursor, Pass(7), "job").confirm()
+        assert cursor.execute(count).fetchone() == before
+
+
+def test_django_cursor_raises_djangos_errors(database: Database) -> None:
+    with pytest.raises(django.db.InternalError), transaction.atomic():
+        cursor = connections["default"].cursor()
+        admission = database.guard.admit(cursor, Pass(7), "job")
+        pytest.raises(django.db.DataError, cursor.execute, "SELECT 1 / 0")
+        admission.confirm()
 
 
 def test_psycopg_that_returns_text_as_bytes(unprotected: Database) -> None:

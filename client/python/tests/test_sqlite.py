@@ -85,7 +85,7 @@ def test_column_guard(database: Any) -> None:
     for text in ("balance = ?1", "balance = :floor", "balance = @a", "balance = $a"):
         with pytest.raises(distlock.InvalidError):
             accounts.update(database, FixedPass(9), "a", 1, text)
-    for text in ("balance = ?", "balance = 0 /*", "balance = 0, id = ? --"):
+    for text in ("balance = ?", "balance = 0 /*", "balance = 0;", "balance = 0; --", "balance = 0; /*", "balance = 0, id = ? --"):
         with pytest.raises(sqlite3.Error):
             accounts.update(database, FixedPass(9), "a", 1, text)
     cursor = database.cursor()
@@ -93,6 +93,33 @@ def test_column_guard(database: Any) -> None:
     accounts.update(cursor, FixedPass(9), "a", 2, "balance = 0")
     database.rollback()
     assert (balance(database), balance(database, 2)) == (106, 100)
+
+
+def test_callers_cursor_keeps_its_results(database: Any) -> None:
+    with guard.write(database, FixedPass(7), "a") as cursor:
+        cursor.execute("UPDATE accounts SET balance = 1")
+    assert cursor.rowcount == 2
+    cursor = database.cursor()
+    cursor.execute("SAVEPOINT own")
+    admission = guard.admit(cursor, FixedPass(7), "a")
+    cursor.execute("UPDATE accounts SET balance = 2 WHERE id = 3")
+    admission.confirm()
+    assert cursor.rowcount == 0
+    cursor.execute("SELECT id FROM accounts")
+    admission.confirm()  # the second one reads the guard's table
+    assert len(cursor.fetchall()) == 2
+
+
+def test_unread_rows_do_not_prevent_the_commit(database: Any) -> None:
+    returning = "UPDATE accounts SET balance = balance + 1 RETURNING id"
+    pay(database, 7, statement=returning)
+    cursor = database.cursor()
+    cursor.execute("SAVEPOINT own")
+    admission = guard.admit(cursor, FixedPass(7), "a")
+    cursor.execute(returning)
+    admission.confirm()
+    database.commit()
+    assert balance(database) == 102
 
 
 def test_lost_admission_is_reported(database: Any, tmp_path: Path) -> None:
