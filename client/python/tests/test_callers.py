@@ -184,3 +184,31 @@ def test_none_is_an_empty_detail_or_reason(client: distlock.Client) -> None:
 def test_invalid_reason_ends_a_replacement(client: distlock.Client) -> None:
     with client.lock("replaced", owner="old"), pytest.raises(distlock.InvalidError, match="why: must be a str"):
         client.lock("replaced", wait=PATIENCE, replace=distlock.Replace(1, KeyError())).acquire()  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("is_async", (False, True))
+def test_hand_over_releases_after_a_recall_without_a_successor(is_async: bool, client: distlock.Client, distlock_server: str) -> None:
+    async def hand_over() -> None:
+        async with distlock.AsyncClient(distlock_server) as other:
+            lock = await other.lock("plain").acquire()
+            await lock.hand_over(0)
+            assert not (await other.get("plain")).holders
+
+    if is_async:
+        asyncio.run(hand_over())
+    else:
+        client.lock("plain", on_recall=lambda old: old.hand_over(old.recall.to_lease_id)).acquire()
+        client.recall("plain")
+        client.lock("plain", wait=PATIENCE).acquire()
+
+
+def test_elect_raises_another_locks_loss(client: distlock.Client) -> None:
+    terms = []
+
+    def lead(lock: distlock.HeldLock) -> None:
+        terms.append(lock.token)
+        if len(terms) == 1:
+            raise distlock.LostError("the outer lock", "expired")
+
+    pytest.raises(distlock.LostError, client.elect, "inner", "", lead)
+    assert not client.get("inner").holders
