@@ -93,9 +93,11 @@ def test_callers_cursor_keeps_its_results(database: Database, driver: str) -> No
     if driver == "django":
         transaction.set_autocommit(False)
     with contextlib.closing(connections["default"] if driver == "django" else engine(driver).raw_connection()) as connection:
+        with contextlib.closing(connection.cursor()) as unguarded:
+            unguarded.execute("SELECT 1 WHERE false")
         with database.guard.write(connection, Pass(7), "job") as cursor:
             cursor.execute(f"DELETE FROM {database.table}")
-        assert cursor.rowcount == 0
+        assert cursor.rowcount == unguarded.rowcount  # 0, or -1 if the driver resets a closed cursor
         cursor = connection.cursor()
         cursor.execute("SELECT 1 UNION ALL SELECT 2")
         database.guard.admit(cursor, Pass(7), "job").confirm()
