@@ -84,10 +84,10 @@ def test_signal_handlers_error_is_not_taken_for_a_refusal(client: distlock.Clien
 
 
 CHANGES = {
-    "acquire": lambda client, lock: client.lock("b").acquire(),
     "force_release": lambda client, lock: client.force_release("a"),
     "lease": lambda client, lock: client.lease(),
     "recall": lambda client, lock: client.recall("a"),
+    "replace": lambda client, lock: client.lock("b", replace=distlock.Replace(1)).acquire(),
     "set_metadata": lambda client, lock: lock.set_metadata({}),
     "set_value": lambda client, lock: lock.set_value("new"),
 }
