@@ -86,7 +86,7 @@ def test_column_guard(database: Any) -> None:
         with pytest.raises(distlock.InvalidError):
             accounts.update(database, FixedPass(9), "a", 1, text)
     for text in ("balance = ?", "balance = 0 /*", "balance = 0;", "balance = 0; --", "balance = 0; /*", "balance = 0, id = ? --"):
-        with pytest.raises(sqlite3.Error):
+        with pytest.raises((sqlite3.Error, sqlite3.Warning)):  # before Python 3.11, a second statement raises Warning
             accounts.update(database, FixedPass(9), "a", 1, text)
     cursor = database.cursor()
     cursor.execute("SAVEPOINT own")
