@@ -78,7 +78,7 @@ func (m *Manager) CapsReached(capsOf func(principal string) machine.Caps) (list 
 
 // capOwners is like scanOwners, but reuses a recent scan if that covers every cap.
 func (s *Store) capOwners(now time.Time, caps []CapReached) map[capKey][]OwnerUsage {
-	owners := s.ownerScan.get(s, now, func(view *machine.View) map[capKey][]OwnerUsage { return scanOwners(view, caps) })
+	owners := s.reports.ownerScan.get(s, now, func(view *machine.View) map[capKey][]OwnerUsage { return scanOwners(view, caps) })
 	for _, c := range caps {
 		if _, isCovered := owners[capKey{c.Principal, c.Of}]; !isCovered {
 			return scanOwners(s.View(), caps)

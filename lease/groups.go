@@ -96,13 +96,13 @@ type GroupStatus struct {
 // GroupStatus returns the state of each group by number, or nil without groups. The times of the last releases are always
 // current. The rest comes from a scan, which does not block writers, and is reused for a while if it was large.
 func (s *Store) GroupStatus(now time.Time) []GroupStatus {
-	if s.groups == nil {
+	if s.reports.groups == nil {
 		return nil
 	}
 	s.mu.Lock()
-	releases, successes := slices.Clone(s.lastReleases), slices.Clone(s.lastSuccesses)
+	releases, successes := slices.Clone(s.reports.lastReleases), slices.Clone(s.reports.lastSuccesses)
 	s.mu.Unlock()
-	all := slices.Clone(s.groupScan.get(s, now, func(view *machine.View) []GroupStatus { return s.scanGroups(view, now) }))
+	all := slices.Clone(s.reports.groupScan.get(s, now, func(view *machine.View) []GroupStatus { return s.scanGroups(view, now) }))
 	for group := range all {
 		all[group].LastRelease, all[group].LastSuccess = releases[group], successes[group]
 	}
@@ -110,17 +110,18 @@ func (s *Store) GroupStatus(now time.Time) []GroupStatus {
 }
 
 func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
-	all := make([]GroupStatus, len(s.groups.prefixes)+1)
-	judged := s.judgedLocks()
+	groups := s.reports.groups
+	all := make([]GroupStatus, len(groups.prefixes)+1)
+	judged := s.reports.judgedLocks()
 	hasUnexpected := make([]bool, len(all)) // by group: a lock that is not judged is held
 	var list []int
 	var divided []string // the held locks that may belong to a group of workers
 	view.EachAcquisition(func(names []string, granted bool, since int64) bool {
 		list = list[:0]
 		for _, name := range names {
-			list = s.groups.appendGroup(list, name)
+			list = groups.appendGroup(list, name)
 			if len(judged) > 0 && granted && !judged[name] {
-				hasUnexpected[s.groups.groupOf(name)] = true
+				hasUnexpected[groups.groupOf(name)] = true
 			}
 			if granted && division.MayBeInGroup(name) {
 				divided = append(divided, name)
@@ -139,25 +140,25 @@ func (s *Store) scanGroups(view *machine.View, now time.Time) []GroupStatus {
 		return true
 	})
 	for name, census := range division.Count(slices.Values(divided)) {
-		status := &all[s.groups.groupOf(name.ItemLock(""))]
+		status := &all[groups.groupOf(name.ItemLock(""))]
 		status.Workers += len(census.Members)
 		status.Unowned += census.Unowned()
 		status.countFailing(view, name)
 	}
-	s.markExpected(all, judged, hasUnexpected)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	s.reports.markExpected(all, judged, hasUnexpected)
 	return all
 }
 
 // markExpected sets IsExpected.
-func (s *Store) markExpected(all []GroupStatus, judged map[string]bool, hasUnexpected []bool) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
+func (r *reports) markExpected(all []GroupStatus, judged map[string]bool, hasUnexpected []bool) {
 	for name := range judged {
-		group := s.groups.groupOf(name)
-		if group == len(s.groupLocks) {
+		group := r.groups.groupOf(name)
+		if group == len(r.groupLocks) {
 			continue
 		}
-		released := s.groupLocks[group].unexpected
+		released := r.groupLocks[group].unexpected
 		all[group].IsExpected = !hasUnexpected[group] && (released == "" || judged[released])
 	}
 }
@@ -185,7 +186,7 @@ func (s *GroupStatus) countFailing(view *machine.View, g division.Group) {
 // observeGroups reports the end of a wait or a hold to the observer. The loop sees only the events
 // of its own batches, so neither a follower nor a replayed log counts an event again.
 func (l *loop) observeGroups(e *Event) {
-	groups := l.m.store.groups
+	groups := l.m.store.reports.groups
 	if groups == nil {
 		return
 	}

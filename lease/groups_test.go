@@ -57,8 +57,8 @@ func TestLastReleasesMoveBetweenDifferentGroupLists(t *testing.T) {
 	releaseAt(from, "unmatched", 3)
 	releaseAt(to, "own", 4)
 	to.RestoreLastReleases(from.LastReleases())
-	if want := []int64{0, 4, 2, 3}; !slices.Equal(to.lastReleases, want) {
-		t.Errorf("last releases = %v, want %v", to.lastReleases, want)
+	if want := []int64{0, 4, 2, 3}; !slices.Equal(to.reports.lastReleases, want) {
+		t.Errorf("last releases = %v, want %v", to.reports.lastReleases, want)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestObservingGroupsDoesNotAllocate(t *testing.T) {
 	l := &loop{m: &Manager{store: storeWithGroups("a", "b"), observer: nopObserver{}}}
 	events := []Event{{Kind: machine.EventHoldEnded, Cause: machine.EndReleased, Locks: []machine.HeldLock{{Name: "a1"}, {Name: "b1"}}}}
 	n := testing.AllocsPerRun(100, func() {
-		l.m.store.recordReleases(events)
+		l.m.store.reports.recordReleases(events)
 		l.observeGroups(&events[0])
 	})
 	if n != 0 {

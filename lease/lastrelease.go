@@ -27,25 +27,29 @@ func (g *Groups) key(group int) uint64 {
 // SetGroups enables metrics per group of locks, unless groups is nil. Call it before the store is
 // given to a log or a manager.
 func (s *Store) SetGroups(groups *Groups) {
+	s.reports.setGroups(groups)
+}
+
+func (r *reports) setGroups(groups *Groups) {
 	if groups != nil {
 		count := len(groups.prefixes) + 1
-		s.groups, s.lastReleases, s.lastSuccesses = groups, make([]int64, count), make([]int64, count)
-		s.groupLocks = make([]groupLocks, len(groups.prefixes))
+		r.groups, r.lastReleases, r.lastSuccesses = groups, make([]int64, count), make([]int64, count)
+		r.groupLocks = make([]groupLocks, len(groups.prefixes))
 	}
 }
 
 // recordReleases updates the stamps after a batch. The latest release in the log wins even if its
 // stamp is lower, so that the next release corrects a stamp from a wrong clock.
-func (s *Store) recordReleases(events []Event) {
+func (r *reports) recordReleases(events []Event) {
 	for i := range events {
 		if e := &events[i]; e.Kind == machine.EventHoldEnded && e.Cause == machine.EndReleased && !e.Unused {
 			for _, lock := range e.Locks {
-				group := s.groups.groupOf(lock.Name)
-				s.lastReleases[group] = e.Stamp
+				group := r.groups.groupOf(lock.Name)
+				r.lastReleases[group] = e.Stamp
 				if e.Outcome != nil && e.Outcome.Succeeded {
-					s.lastSuccesses[group] = e.Stamp
+					r.lastSuccesses[group] = e.Stamp
 				}
-				s.recordName(group, lock.Name)
+				r.recordName(group, lock.Name)
 			}
 		}
 	}
@@ -59,14 +63,14 @@ type groupLocks struct {
 	unexpected string // the last one whose runs no expectation judged, or ""
 }
 
-func (s *Store) recordName(group int, name string) {
-	if group == len(s.groupLocks) {
+func (r *reports) recordName(group int, name string) {
+	if group == len(r.groupLocks) {
 		return
 	}
-	if !s.judgedLocks()[name] {
-		s.groupLocks[group].unexpected = name
+	if !r.judgedLocks()[name] {
+		r.groupLocks[group].unexpected = name
 	}
-	switch seen, rest := &s.groupLocks[group], name[len(s.groups.prefixes[group]):]; {
+	switch seen, rest := &r.groupLocks[group], name[len(r.groups.prefixes[group]):]; {
 	case rest == "":
 		seen.hasExact = true
 	case rest[0] == '/':
@@ -80,16 +84,20 @@ func (s *Store) recordName(group int, name string) {
 type SharedGroup struct{ Prefix, OtherLock string }
 
 // SharedGroups returns such groups, as far as this store has seen both locks released.
-func (s *Store) SharedGroups() (list []SharedGroup) {
+func (s *Store) SharedGroups() []SharedGroup {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for group, seen := range s.groupLocks {
+	return s.reports.sharedGroups()
+}
+
+func (r *reports) sharedGroups() (list []SharedGroup) {
+	for group, seen := range r.groupLocks {
 		other := seen.beside
 		if seen.hasExact {
 			other = cmp.Or(other, seen.below)
 		}
 		if hasOwn := seen.hasExact || seen.below != ""; hasOwn && other != "" {
-			list = append(list, SharedGroup{s.groups.prefixes[group], other})
+			list = append(list, SharedGroup{r.groups.prefixes[group], other})
 		}
 	}
 	return list
@@ -99,7 +107,7 @@ func (s *Store) SharedGroups() (list []SharedGroup) {
 func (s *Store) LastReleases() (releases, successes LastReleases) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.groups.save(s.lastReleases), s.groups.save(s.lastSuccesses)
+	return s.reports.groups.save(s.reports.lastReleases), s.reports.groups.save(s.reports.lastSuccesses)
 }
 
 // RestoreLastReleases adopts the stamps that were saved with a snapshot. A group that the snapshot
@@ -107,8 +115,8 @@ func (s *Store) LastReleases() (releases, successes LastReleases) {
 func (s *Store) RestoreLastReleases(releases, successes LastReleases) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.groups.restore(s.lastReleases, releases)
-	s.groups.restore(s.lastSuccesses, successes)
+	s.reports.groups.restore(s.reports.lastReleases, releases)
+	s.reports.groups.restore(s.reports.lastSuccesses, successes)
 }
 
 func (g *Groups) save(stamps []int64) LastReleases {

@@ -10,7 +10,7 @@ type Queue struct {
 // OldestQueues returns, for each expected subject that has waiters, the queue with the longest wait. The standbys
 // of an election do not count for a prefix. It reads only the locks that have waiters, and does not block writers.
 func (s *Store) OldestQueues() map[Subject]Queue {
-	e, oldest := s.expected.Load(), make(map[Subject]Queue)
+	e, oldest := s.reports.expected.Load(), make(map[Subject]Queue)
 	if e == nil || len(e.subjects) == 0 {
 		return oldest
 	}

@@ -250,8 +250,8 @@ func (m *Manager) addRefusal(names []string, id ID, request RefusedRequest) {
 	if m.refusals.add(names, request, m.clock.Now()) {
 		m.refusals.shrink(m.store.View().HasLock)
 	}
-	m.rejections.add(m.store.expected.Load(), names, request.Reason)
-	if groups := m.store.groups; groups != nil {
+	m.rejections.add(m.store.reports.expected.Load(), names, request.Reason)
+	if groups := m.store.reports.groups; groups != nil {
 		list := make([]int, 0, 4)
 		for _, name := range names {
 			list = groups.appendGroup(list, name)

@@ -33,9 +33,17 @@ type workerGroup struct {
 }
 
 // WorkerGroups returns the groups that have a worker, sorted by name.
-func (s *Store) WorkerGroups() (list []WorkerGroup) {
+func (s *Store) WorkerGroups() []WorkerGroup {
 	s.mu.RLock()
-	for name, g := range s.workers {
+	list := s.reports.workers.export()
+	s.mu.RUnlock()
+	slices.SortFunc(list, func(a, b WorkerGroup) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
+// export returns an unsorted copy.
+func (all workerGroups) export() (list []WorkerGroup) {
+	for name, g := range all {
 		out := WorkerGroup{Name: string(name), Workers: len(g.members), Listed: g.listed, Held: g.held, UnownedSince: g.unownedSince}
 		out.Failing = make(map[string]int)
 		for lock, errorType := range g.failing {
@@ -45,8 +53,6 @@ func (s *Store) WorkerGroups() (list []WorkerGroup) {
 		}
 		list = append(list, out)
 	}
-	s.mu.RUnlock()
-	slices.SortFunc(list, func(a, b WorkerGroup) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
