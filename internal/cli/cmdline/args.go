@@ -156,6 +156,3 @@ func SplitWrapped(cmd *cobra.Command, args []string) (names, argv []string, err 
 	}
 	return args[:dash], args[dash+skip:], nil
 }
-
-// ShellQuote quotes a word for a POSIX shell.
-func ShellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/cmdline"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -22,6 +23,6 @@ func (r *Report) checkAuthFailures(node string, h *client.Health) {
 		"this hint ends about an hour after the last failure"
 	for _, f := range h.AuthFailures {
 		r.add(Hint, node, "authentication", do, "clients failed to authenticate %d times since %s because of %s, last at %s from %s",
-			f.Count, formatLocalTime(f.Since), cmp.Or(authFailureCauses[f.Reason], f.Reason), formatLocalTime(f.LastAt), hostOf(f.LastFrom))
+			f.Count, cmdline.LocalTime(f.Since), cmp.Or(authFailureCauses[f.Reason], f.Reason), cmdline.LocalTime(f.LastAt), cmdline.HostOf(f.LastFrom))
 	}
 }

@@ -4,12 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/cmdline"
+	"github.com/distlock/distlock/internal/cli/output"
 	"github.com/distlock/distlock/internal/pki"
 )
 
@@ -193,7 +194,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	}
 	others := ""
 	if p := r.peerOf(about); p.isCutOff() && !responded {
-		others, restartAdvice = "; "+joinNames(p.UnreachableFrom)+" cannot reach it either", r.downAdvice(about)
+		others, restartAdvice = "; "+output.JoinWords(p.UnreachableFrom, "and")+" cannot reach it either", r.downAdvice(about)
 	}
 	// The member is fine, and clients on this machine use it through the endpoints.
 	bypassed := !s.Endpoint && r.member(about).Healthy && r.Leader != ""
@@ -203,7 +204,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	case Unresolved, Unreachable:
 		says, do := fmt.Sprintf("cannot reach %s: %s%s", s.Address, s.Why, others), restartAdvice
 		if s.Trouble == Unresolved {
-			says, do = fmt.Sprintf("cannot resolve %s from this machine: %s", hostOf(s.Address), s.Why), "correct the name, or this machine's DNS settings"
+			says, do = fmt.Sprintf("cannot resolve %s from this machine: %s", cmdline.HostOf(s.Address), s.Why), "correct the name, or this machine's DNS settings"
 		}
 		switch m := r.member(about); {
 		case responded: // this member responded at another address
@@ -239,7 +240,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 		fail("pass that CA's certificate with --tls-ca", "the certificate of %s is %s, which is not a trusted CA", s.Address, s.Shown)
 	case Misnamed:
 		fail(misnamedAdvice(s),
-			"the certificate of %s is %s, and is not valid for %s", s.Address, s.Shown, hostOf(s.Address))
+			"the certificate of %s is %s, and is not valid for %s", s.Address, s.Shown, cmdline.HostOf(s.Address))
 	case OutOfDate:
 		fail("check the local clock; if it is right, "+pki.ReissueAdvice(s.Shown.leaf),
 			"%s cannot be used: its certificate is valid only from %s to %s", s.Address, s.Shown.From.Format(time.RFC3339), s.Shown.Ends.Format(time.RFC3339))
@@ -262,7 +263,7 @@ func misnamedAdvice(s *Server) string {
 	if !s.Endpoint { // the member chose this address
 		rename = "start it with an --advertise-address that is in the certificate"
 	}
-	return rename + ", or " + pki.ReissueAdvice(s.Shown.leaf, hostOf(s.Address))
+	return rename + ", or " + pki.ReissueAdvice(s.Shown.leaf, cmdline.HostOf(s.Address))
 }
 
 func peerRenewalAdvice(node string) string {
@@ -272,7 +273,7 @@ func peerRenewalAdvice(node string) string {
 // checkExpiry reports how soon a certificate expires.
 func (r *Report) checkExpiry(about, check, what, do string, from, ends, now time.Time) {
 	left := ends.Sub(now)
-	days := fmt.Sprintf("expires on %s, in %s; %s", formatDate(ends), formatLongDuration(left), what)
+	days := fmt.Sprintf("expires on %s, in %s; %s", formatDate(ends), output.Duration(left), what)
 	switch {
 	case left <= 0:
 		r.add(Wrong, about, check, do, "expired on %s; %s", formatDate(ends), what)
@@ -290,23 +291,12 @@ func (s *Shown) String() string {
 	return fmt.Sprintf("for %s, signed by %s", strings.Join(s.Names, " "), s.Issuer)
 }
 
-// formatLongDuration formats a duration in days, hours or minutes.
-func formatLongDuration(d time.Duration) string {
-	switch {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%d days", d/(24*time.Hour))
-	case d >= 2*time.Hour:
-		return fmt.Sprintf("%d hours", d/time.Hour)
-	}
-	return fmt.Sprintf("%d min", d/time.Minute)
-}
-
 func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
 // checkRouting checks how clients get to a server: its host name and any proxies.
 func (r *Report) checkRouting(s *Server, about string) {
 	if s.Proxy != "" {
-		r.add(Hint, about, "proxy", "add "+hostOf(s.Address)+" to NO_PROXY for clients in other languages; distlock's own clients ignore proxies",
+		r.add(Hint, about, "proxy", "add "+cmdline.HostOf(s.Address)+" to NO_PROXY for clients in other languages; distlock's own clients ignore proxies",
 			"the environment makes gRPC connect to %s through the proxy %s", s.Address, s.Proxy)
 	}
 	m := r.member(about)
@@ -319,9 +309,10 @@ func (r *Report) checkRouting(s *Server, about string) {
 	case advertised && s.node() != "" && s.node() != about:
 		r.add(Wrong, about, "names", "correct the --advertise-address of one of them", "%s is the address of %s, but %s responds there", s.Address, about, s.node())
 	}
-	host := hostOf(s.Address)
+	host := cmdline.HostOf(s.Address)
 	r.checkHost(about, host, s.Hosts)
-	if !s.Endpoint && isLoopback(host) && slices.ContainsFunc(r.Servers, func(s *Server) bool { return s.Endpoint && s.Trouble == "" && !isLocal(s) }) {
+	isRemoteEndpoint := func(s *Server) bool { return s.Endpoint && s.Trouble == "" && !isLocal(s) }
+	if !s.Endpoint && cmdline.IsLoopback(host) && slices.ContainsFunc(r.Servers, isRemoteEndpoint) {
 		r.add(Wrong, about, "names", "start it with an --address that other machines can reach, and remove or correct any --advertise-address",
 			"it redirects clients to %s, which is reachable only from its own machine", s.Address)
 	}
@@ -329,21 +320,16 @@ func (r *Report) checkRouting(s *Server, about string) {
 
 // checkHost checks what a host name resolves to. For an IP address, hosts is empty.
 func (r *Report) checkHost(about, host string, hosts []string) {
-	if len(hosts) > 0 && host != "localhost" && !slices.ContainsFunc(hosts, func(h string) bool { return !isLoopback(h) }) {
+	if len(hosts) > 0 && host != "localhost" && !slices.ContainsFunc(hosts, func(h string) bool { return !cmdline.IsLoopback(h) }) {
 		r.add(Hint, about, "names", "correct /etc/hosts, or use a name that resolves the same way on every machine", "%s resolves to a loopback address on this machine (%s)", host, strings.Join(hosts, " "))
 	} else if len(hosts) > 0 {
 		r.add(Fine, about, "names", "", "%s resolves to %s", host, strings.Join(hosts, " "))
 	}
 }
 
-func isLoopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
-}
-
 // isLocal reports whether a server is reached through a loopback address.
 func isLocal(s *Server) bool {
-	return isLoopback(hostOf(s.Address)) || len(s.Hosts) > 0 && isLoopback(s.Hosts[0])
+	return cmdline.IsLoopback(cmdline.HostOf(s.Address)) || len(s.Hosts) > 0 && cmdline.IsLoopback(s.Hosts[0])
 }
 
 func (r *Report) checkHealth(node string, s *Server, now time.Time) {
@@ -375,7 +361,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 		r.add(Wrong, node, "disk", do, "%s", h.DiskTrouble)
 	}
 	if d := h.Disk; d != nil {
-		free := fmt.Sprintf("%s of %s free", formatSize(d.FreeBytes), formatSize(d.TotalBytes))
+		free := fmt.Sprintf("%s of %s free", output.Size(d.FreeBytes), output.Size(d.TotalBytes))
 		const do = "free up space: the server stops when its disk is full"
 		switch {
 		case d.FreeBytes < freeCritical:
@@ -385,7 +371,7 @@ func (r *Report) checkHealth(node string, s *Server, now time.Time) {
 		default:
 			r.add(Fine, node, "disk", "", "%s", free)
 		}
-		took := fmt.Sprintf("median write time %s, 99th percentile %s (last %d writes)", formatDuration(d.SyncMedian), formatDuration(d.SyncP99), d.Syncs)
+		took := fmt.Sprintf("median write time %s, 99th percentile %s (last %d writes)", output.Latency(d.SyncMedian, 2), output.Latency(d.SyncP99, 2), d.Syncs)
 		switch {
 		case hasSlowDisk(r.member(node)): // checkSyncTimes reports it, and older samples would contradict that
 		case d.Syncs >= minSyncSamples && d.SyncP99 > slowSync:
@@ -417,26 +403,8 @@ func (r *Report) checkHistory(node string, h *client.HistoryStatus, now time.Tim
 	if h != nil && h.Shortened {
 		r.add(Hint, node, "history", "raise --history-mib, and keep three times as much disk space free; or lower --history-age if this is enough",
 			"its lock history reaches back only %s, which is less than --history-age, because its size limit has dropped older entries",
-			formatLongDuration(now.Sub(h.Since)))
+			output.Duration(now.Sub(h.Since)))
 	}
-}
-
-// formatDuration formats a duration with two significant digits.
-func formatDuration(d time.Duration) string {
-	unit := time.Duration(1)
-	for d/unit >= 100 {
-		unit *= 10
-	}
-	return d.Round(unit).String()
-}
-
-func formatSize(bytes uint64) string {
-	units := []string{"KiB", "MiB", "GiB", "TiB"}
-	n, unit := float64(bytes)/1024, 0
-	for n >= 1024 && unit < len(units)-1 {
-		n, unit = n/1024, unit+1
-	}
-	return fmt.Sprintf("%.3g %s", n, units[unit])
 }
 
 // reportUnseen adds one finding per reason for the members whose health could not be read.
@@ -565,7 +533,8 @@ func (r *Report) checkConsistency(servers map[string]*Server) {
 		if s := servers[node].Status; s.Restored != nil && s.Restored.GraceRemaining > 0 {
 			r.add(Hint, Cluster, "restored",
 				"wait, or free a lock whose old holder has stopped with distlock lock break NAME; run it only once, because a repetition breaks the next holder",
-				"no lock is granted for another %s, because the cluster was restored and clients of the old cluster may still hold them", s.Restored.GraceRemaining.Round(time.Second))
+				"no lock is granted for another %s, because the cluster was restored and clients of the old cluster may still hold them",
+				output.Duration(s.Restored.GraceRemaining))
 			break
 		}
 	}

@@ -231,10 +231,10 @@ func TestDiagnose(t *testing.T) {
 		"a clock that is ahead":             {func(r *Report) { r.Servers[0].ahead = 90 * time.Second }, []string{"hint n1 clock 1m30s ahead"}},
 		"a clock that is behind":            {func(r *Report) { r.Servers[0].ahead = -90 * time.Second }, []string{"hint n1 clock 1m30s behind"}},
 		"a certificate about to expire": {func(r *Report) { r.Servers[0].Shown.Ends = now.AddDate(0, 0, 3) },
-			[]string{"wrong n1 certificate expires on 2027-01-13, in 3 days; for n1.example, signed by ca"}},
+			[]string{"wrong n1 certificate expires on 2027-01-13, in 3d0h; for n1.example, signed by ca"}},
 		"a certificate that expires soon": {func(r *Report) { setPeerCertificate(r, now.AddDate(-1, 0, 0), now.AddDate(0, 0, 20)) },
-			[]string{"hint n1 peer certificate in 20 days"}},
-		"a new short-lived certificate": {func(r *Report) { setPeerCertificate(r, now, now.Add(24*time.Hour)) }, []string{"hint n1 peer certificate in 24 hours"}},
+			[]string{"hint n1 peer certificate in 20d0h"}},
+		"a new short-lived certificate": {func(r *Report) { setPeerCertificate(r, now, now.Add(24*time.Hour)) }, []string{"hint n1 peer certificate in 24h0m"}},
 		"an expired peer certificate": {func(r *Report) { setPeerCertificate(r, time.Time{}, now.Add(-time.Hour)) }, []string{
 			"wrong n1 peer certificate expired on",
 		}},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/output"
 )
 
 // Thresholds for a member's latest sync time.
@@ -27,7 +28,7 @@ func SyncTime(m client.Member) string {
 	if m.SyncTime == 0 {
 		return ""
 	}
-	return formatDuration(m.SyncTime)
+	return output.Latency(m.SyncTime, 2)
 }
 
 // SlowDisks names the members whose disks are slow or hung, with their sync times. It returns ""

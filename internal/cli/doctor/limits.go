@@ -7,6 +7,8 @@ import (
 	"unicode"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/cmdline"
+	"github.com/distlock/distlock/internal/cli/output"
 )
 
 // stateLimit is the name of the memory limit in a health report. Its consumers are measured in bytes.
@@ -72,7 +74,7 @@ func describeConsumers(list []client.Consumer) string {
 		}
 		amount := fmt.Sprint(c.Used)
 		if c.Of == "memory" {
-			amount = formatSize(c.Used)
+			amount = output.Size(c.Used)
 		}
 		parts = append(parts, who+" "+amount)
 	}
@@ -130,16 +132,5 @@ func leaseFilter(c client.Consumer) string {
 	if value == "" || strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return ""
 	}
-	return flag + shellWord(value)
-}
-
-// shellWord quotes a client's text, if a shell would interpret it.
-func shellWord(text string) string {
-	isSpecial := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.:/@", r)
-	}
-	if !strings.ContainsFunc(text, isSpecial) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	return flag + cmdline.ShellQuote(value)
 }

@@ -51,7 +51,7 @@ func TestShortenedHistory(t *testing.T) {
 	now := time.Now()
 	r.checkHistory("young", &client.HistoryStatus{Since: now, Recording: true}, now)
 	r.checkHistory("full", &client.HistoryStatus{Since: now.Add(-12 * time.Hour), Recording: true, Shortened: true}, now)
-	if len(r.Findings) != 1 || !strings.Contains(r.Findings[0].Says, "only 12 hours") {
+	if len(r.Findings) != 1 || !strings.Contains(r.Findings[0].Says, "only 12h0m") {
 		t.Errorf("findings = %v, want one for the full history", r.Findings)
 	}
 }

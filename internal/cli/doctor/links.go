@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/output"
 )
 
 // Each member's status says which other members it cannot reach. This file compares those answers.
@@ -89,7 +90,7 @@ func (r *Report) checkLinks(servers map[string]*Server) (isBroken bool) {
 		case s == nil && p.isCutOff():
 			r.reportMissing(p)
 		case len(p.UnreachableFrom) == 0 && len(p.ReachedBy) > 0:
-			r.add(Fine, p.Node, "peers", "", "%s can reach it at %s", joinNames(p.ReachedBy), p.Address)
+			r.add(Fine, p.Node, "peers", "", "%s can reach it at %s", output.JoinWords(p.ReachedBy, "and"), p.Address)
 		default:
 			for _, from := range p.UnreachableFrom {
 				links = append(links, link{from, p.Node})
@@ -108,7 +109,7 @@ func (r *Report) checkLinks(servers map[string]*Server) (isBroken bool) {
 // reportMissing reports a member that nothing can reach, unless its client port has a finding.
 func (r *Report) reportMissing(p *Peer) {
 	if !slices.ContainsFunc(r.Servers, func(s *Server) bool { return r.subject(s) == p.Node && s.isDown() }) {
-		r.add(Wrong, p.Node, "peers", r.downAdvice(p.Node), "%s cannot reach %s at %s: %s", joinNames(p.UnreachableFrom), p.Node, p.Address, p.Why)
+		r.add(Wrong, p.Node, "peers", r.downAdvice(p.Node), "%s cannot reach %s at %s: %s", output.JoinWords(p.UnreachableFrom, "and"), p.Node, p.Address, p.Why)
 	}
 }
 
@@ -148,20 +149,12 @@ func (r *Report) reportLinks(node string, links []link) {
 		}
 	}
 	if p := r.peerOf(node); len(callers) > 0 {
-		says = append(says, joinNames(callers)+" cannot reach "+node+" at "+p.Address+": "+p.Why)
+		says = append(says, output.JoinWords(callers, "and")+" cannot reach "+node+" at "+p.Address+": "+p.Why)
 	}
 	if len(targets) > 0 {
-		says = append(says, node+" cannot reach "+joinNames(targets)+": "+r.peerOf(targets[0]).Why)
+		says = append(says, node+" cannot reach "+output.JoinWords(targets, "and")+": "+r.peerOf(targets[0]).Why)
 	}
 	const do = "these members are running, so check the firewalls and routes between them, their --peer-address and their certificates; " +
 		"a member that cannot reach the leader cannot forward calls"
 	r.add(Wrong, node, "peers", do, "%s", strings.Join(says, "; "))
-}
-
-// joinNames formats a list as "a, b and c".
-func joinNames(names []string) string {
-	if last := len(names) - 1; last > 0 {
-		return strings.Join(names[:last], ", ") + " and " + names[last]
-	}
-	return strings.Join(names, "")
 }

@@ -26,6 +26,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/cmdline"
+	"github.com/distlock/distlock/internal/cli/output"
 	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/internal/pki"
 	"github.com/distlock/distlock/internal/tlsfiles"
@@ -45,7 +47,7 @@ const connections = 4
 func (x *examiner) probeServer(ctx context.Context, address string) *Server {
 	s := &Server{Address: address, Proxy: proxyFor(address), Nodes: []string{}}
 	var err error
-	if s.Hosts, err = resolve(ctx, hostOf(address)); err != nil {
+	if s.Hosts, err = resolve(ctx, cmdline.HostOf(address)); err != nil {
 		s.Trouble, s.Why = Unresolved, rootCause(err)
 		return s
 	}
@@ -94,7 +96,7 @@ func (s *Server) readHealth(ctx context.Context, c *client.Client) {
 	sent := time.Now()
 	health, err := c.Admin().Health(ctx, 0)
 	received := time.Now()
-	s.Unseen, s.Took = classifyCallError(err), formatDuration(received.Sub(sent))
+	s.Unseen, s.Took = classifyCallError(err), output.Latency(received.Sub(sent), 2)
 	if err == nil {
 		s.ahead = clockOffset(health.Time, sent, received)
 		s.Health, s.Ahead = &health, s.ahead.String()
@@ -165,7 +167,7 @@ func (x *examiner) detectProtocol(ctx context.Context, address string, s *Server
 		}
 		return trouble, detail
 	}
-	secure := tls.Client(conn, x.tlsConfig(hostOf(address)))
+	secure := tls.Client(conn, x.tlsConfig(cmdline.HostOf(address)))
 	if err := secure.HandshakeContext(ctx); err != nil {
 		var plain tls.RecordHeaderError
 		if errors.As(err, &plain) {
@@ -174,8 +176,8 @@ func (x *examiner) detectProtocol(ctx context.Context, address string, s *Server
 		return classifyConnError(err), rootCause(err)
 	}
 	chain := secure.ConnectionState().PeerCertificates
-	s.Shown = describe(chain[0])
-	if trouble, detail := verify(chain, x.tls.Roots, hostOf(address)); trouble != "" {
+	s.Shown = describeCertificate(chain[0])
+	if trouble, detail := verify(chain, x.tls.Roots, cmdline.HostOf(address)); trouble != "" {
 		if secure.ConnectionState().NegotiatedProtocol == "" { // typical of a peer port
 			return NotHTTP2, "it speaks TLS but does not offer HTTP/2"
 		}
@@ -200,11 +202,11 @@ func (x *examiner) tlsConfig(host string) *tls.Config {
 // closes the connection.
 func fetchCertificate(ctx context.Context, conn net.Conn, address string) (*Shown, error) {
 	defer conn.Close()
-	secure := tls.Client(conn, &tls.Config{ServerName: hostOf(address), InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	secure := tls.Client(conn, &tls.Config{ServerName: cmdline.HostOf(address), InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	return describe(secure.ConnectionState().PeerCertificates[0]), nil
+	return describeCertificate(secure.ConnectionState().PeerCertificates[0]), nil
 }
 
 // connect returns a connection that has the context's deadline.
@@ -272,7 +274,7 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, host string) (Troub
 	return Untrusted, rootCause(err)
 }
 
-func describe(c *x509.Certificate) *Shown {
+func describeCertificate(c *x509.Certificate) *Shown {
 	return &Shown{Names: pki.Names(c), Issuer: c.Issuer.CommonName, From: c.NotBefore.UTC(), Ends: c.NotAfter.UTC(), leaf: c}
 }
 

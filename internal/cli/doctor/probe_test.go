@@ -19,7 +19,8 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+// TestMain ignores the goroutine that package cmdline starts for standard error.
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m, goleak.IgnoreCurrent()) }
 
 // listen starts a fake, non-distlock server that handles each connection with serve.
 func listen(t *testing.T, serve func(net.Conn)) string {

@@ -1,50 +1,19 @@
 package doctor
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/cmdline"
+	"github.com/distlock/distlock/internal/cli/describe"
 	"github.com/distlock/distlock/proto/reason"
 )
 
 // recentRefusal is how long a principal's last refusal is reported. It covers an hourly job.
 const recentRefusal = time.Hour + 5*time.Minute
-
-// refusalCauses explains the reasons of refusals.
-var refusalCauses = map[string]string{
-	reason.LockHeld:          "the lock was not free",
-	reason.WaitTimeout:       "its wait timed out",
-	reason.PermissionDenied:  "the policy does not allow the request",
-	reason.ResourceExhausted: "a cap or limit was reached",
-	reason.InvalidArgument:   "it asked for a longer time than the policy allows",
-	reason.HoldLimit:         "its TTL exceeds the policy's maximum hold time",
-	reason.LimitDisagrees:    "its limit or slots differ from those of the lock",
-	reason.Deadlock:          "waiting would have deadlocked",
-	reason.DeadlockUnknown:   "a deadlock could not be ruled out",
-}
-
-// DescribeRefusals says how often a lock was refused, and to whom. The result contains the client's text.
-func DescribeRefusals(r client.Refusals, formatTime func(time.Time) string) string {
-	text := fmt.Sprintf("refused once, at %s,", formatTime(r.LastAt))
-	if r.Count > 1 {
-		text = fmt.Sprintf("refused %d times since %s, last at %s", r.Count, formatTime(r.Since), formatTime(r.LastAt))
-	}
-	return fmt.Sprintf("%s to %s, because %s", text, refusedClient(r), cmp.Or(refusalCauses[r.Reason], r.Reason))
-}
-
-func refusedClient(r client.Refusals) string {
-	switch {
-	case r.Principal == "" || r.Principal == "anonymous":
-		return cmp.Or(r.Owner, "an unnamed client")
-	case r.Owner == "":
-		return r.Principal
-	}
-	return r.Owner + " (" + r.Principal + ")"
-}
 
 // checkRefusals reports the clients that the leader is refusing for more than normal contention.
 func (r *Report) checkRefusals(h *client.Health) {
@@ -64,11 +33,9 @@ func (r *Report) checkRefusals(h *client.Health) {
 		if p.Name != "" {
 			what = fmt.Sprintf("lock %q", p.Name)
 		}
-		r.add(Hint, Cluster, "refusals", refusalAdvice(p, h), "requests were %s; the last was for %s", DescribeRefusals(p, formatLocalTime), what)
+		r.add(Hint, Cluster, "refusals", refusalAdvice(p, h), "requests were %s; the last was for %s", describe.Refusals(p), what)
 	}
 }
-
-func formatLocalTime(t time.Time) string { return t.Local().Format(time.DateTime + " MST") }
 
 func refusalAdvice(p client.Refusals, h *client.Health) string {
 	switch p.Reason {
@@ -104,6 +71,6 @@ func (r *Report) reportCap(c client.CapReached) {
 		list = "its locks with distlock lock ls"
 	}
 	do := fmt.Sprintf("list %s --principal %[2]s, stop the owners that leak them, and run distlock lease revoke --principal %[2]s --owner OWNER; "+
-		"or raise %s in the policy", list, shellWord(c.Principal), c.Cap)
+		"or raise %s in the policy", list, cmdline.ShellQuote(c.Principal), c.Cap)
 	r.add(result, Cluster, "caps", do, "%s", says)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock/client"
+	"github.com/distlock/distlock/internal/cli/output"
 )
 
 // tokenHint is how long before its expiry a bearer token is reported. DistlockTokenExpires has the same threshold.
@@ -20,7 +21,7 @@ func (r *Report) checkTokens(node string, h *client.Health) {
 		case left <= 0:
 			r.add(Wrong, node, "tokens", do, "the token %s expired on %s, and callers that still present it are rejected", token.Name, formatDate(token.ExpiresAt))
 		case left < tokenHint:
-			r.add(Hint, node, "tokens", do, "the token %s expires on %s, in %s", token.Name, formatDate(token.ExpiresAt), formatLongDuration(left))
+			r.add(Hint, node, "tokens", do, "the token %s expires on %s, in %s", token.Name, formatDate(token.ExpiresAt), output.Duration(left))
 		}
 	}
 }
@@ -35,7 +36,7 @@ func (r *Report) checkClientCertificates(node string, h *client.Health) {
 				"then copy both files to its clients and restart them"
 		}
 		if left := c.ExpiresAt.Sub(h.Time); left > 0 {
-			r.add(Hint, node, check, do, "the certificate of %s expires on %s, in %s", c.Principal, formatDate(c.ExpiresAt), formatLongDuration(left))
+			r.add(Hint, node, check, do, "the certificate of %s expires on %s, in %s", c.Principal, formatDate(c.ExpiresAt), output.Duration(left))
 		} else {
 			r.add(Wrong, node, check, do, "the certificate of %s expired on %s, and callers that still present it are rejected", c.Principal, formatDate(c.ExpiresAt))
 		}

@@ -23,8 +23,38 @@ func Duration(d time.Duration) string {
 	case d < time.Hour:
 		return d.Round(time.Second).String()
 	}
-	h := d.Round(time.Minute)
-	return fmt.Sprintf("%dh%dm", int(h.Hours()), int(h.Minutes())%60)
+	if minutes := d.Round(time.Minute) / time.Minute; minutes < 48*60 {
+		return fmt.Sprintf("%dh%dm", minutes/60, minutes%60)
+	}
+	hours := d.Round(time.Hour) / time.Hour
+	return fmt.Sprintf("%dd%dh", hours/24, hours%24)
+}
+
+// Latency rounds a measurement to significant digits, because Duration would hide the microseconds.
+func Latency(d time.Duration, digits int) string {
+	unit := time.Duration(1)
+	for range len(strconv.FormatInt(int64(d), 10)) - digits {
+		unit *= 10
+	}
+	return d.Round(unit).String()
+}
+
+// Size formats a number of bytes with three significant digits.
+func Size(bytes uint64) string {
+	units := []string{"KiB", "MiB", "GiB", "TiB"}
+	n, unit := float64(bytes)/1024, 0
+	for n >= 999.5 && unit < len(units)-1 { // a fourth digit would need an exponent
+		n, unit = n/1024, unit+1
+	}
+	return fmt.Sprintf("%.3g %s", n, units[unit])
+}
+
+// JoinWords formats a list as "a, b and c", with the given conjunction.
+func JoinWords(words []string, conjunction string) string {
+	if last := len(words) - 1; last > 0 {
+		return strings.Join(words[:last], ", ") + " " + conjunction + " " + words[last]
+	}
+	return strings.Join(words, "")
 }
 
 // Ago formats the time since t.

@@ -39,7 +39,7 @@ func StartProgress(doing string) *Progress {
 
 func (p *Progress) describe(doing string, took time.Duration) string {
 	if bytes := p.bytes.Load(); bytes > 0 {
-		return fmt.Sprintf("%s: %.1f MiB in %s", doing, float64(bytes)/(1<<20), Duration(took))
+		return fmt.Sprintf("%s: %s in %s", doing, Size(uint64(bytes)), Duration(took))
 	}
 	return fmt.Sprintf("%s for %s", doing, Duration(took))
 }
