@@ -94,7 +94,7 @@ func TestAdviceNamesTheCluster(t *testing.T) {
 		{About: "n1", Result: doctor.Wrong, Do: "run distlock cluster remove n1", Run: "distlock lease revoke --owner a"},
 	}}
 	var out strings.Builder
-	showReport(&out, report, false, []string{"--context", "my test"})
+	showReport(&out, report, false, suggesterFor(t, "--context", "my test"))
 	for _, want := range []string{" --owner a --context 'my test'\n", "also need:\n  --context 'my test'\n"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("report lacks %q:\n%s", want, out.String())

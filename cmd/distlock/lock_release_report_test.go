@@ -7,6 +7,7 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/cli/remote"
 )
 
 // TestDescribeBreak covers the states that testdata/break_report.txt cannot set up.
@@ -22,7 +23,7 @@ func TestDescribeBreak(t *testing.T) {
 		"granted after the read":   {client.LockInfo{}, 0, "had no holder just before the break"},
 		"retry at a later closing": {client.LockInfo{MinHoldRemaining: time.Hour, LastToken: 2}, 1, "token 1 had already ended"},
 	} {
-		if got := describeBreak(c.before, []fence.Token{c.broken}); !strings.Contains(got, c.want) {
+		if got := describeBreak(c.before, []fence.Token{c.broken}, remote.Suggester{}); !strings.Contains(got, c.want) {
 			t.Errorf("%s: describeBreak = %q, want it to contain %q", name, got, c.want)
 		}
 	}

@@ -143,7 +143,8 @@ func similarCommand(cmd *cobra.Command, groups []*cobra.Command, word string) st
 // FlagAdvice says what to write instead of an unknown flag, whose name has no dashes.
 func FlagAdvice(cmd *cobra.Command, name string) string {
 	for _, usage := range meanings(flagSynonyms, name) {
-		if flag, _, _ := strings.Cut(usage, " "); cmd.Flags().Lookup(flag) != nil {
+		ours, _, _ := strings.Cut(usage, " ")
+		if flag := cmd.Flags().Lookup(ours); flag != nil && !flag.Hidden {
 			return "did you mean --" + usage + "?"
 		}
 	}

@@ -20,6 +20,9 @@ const referenceIntroduction = `# Commands
 This page shows what each command prints with ~--help~ on Linux. [Configuration](configuration.md) describes the environment variables and
 the [exit codes](configuration.md#exit-codes).
 
+The help omits two other spellings: ~lock release --force~ is ~lock break~, and ~lock release --ask~ is ~lock recall~.
+They take the same ~--by~, ~--reason~, ~--within~ and ~--yes~.
+
 `
 
 var (
