@@ -106,7 +106,7 @@ func TestSplitTimeIsRecognized(t *testing.T) {
 		{"2026-12-26", "03:12", true}, {"03:12", "UTC", true}, {"1h", "ago", true}, {"", "today", false},
 		{"03:12", "z", false}, {"03:12", "Europe/Berlin", false}, {"today", "job", false}, {"2026-12-26T03:12:05+0000", "JOB", false},
 	} {
-		if got := (TimeFlag{Text: c.text}).ContinuesIn(c.arg); got != c.want {
+		if got := (TimeFlag{Text: c.text}).continuesIn(c.arg); got != c.want {
 			t.Errorf("%q continues in %q = %t, want %t", c.text, c.arg, got, c.want)
 		}
 	}
