@@ -1,9 +1,13 @@
 """Fixtures that several test modules share."""
 
+import os
 import socket
 from typing import Iterator
 
 import pytest
+
+# The tests use the original classes and start commands, so they follow the advice in docs/migrating.md.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 
 @pytest.fixture
