@@ -31,7 +31,9 @@ var otherWords = regexp.MustCompile(`^(` + strings.Join([]string{
 var fileWords = map[string]string{
 	"errors.py":   "CANCELLED",                        //nolint:misspell // gRPC's code stands in for a missing reason
 	"original.py": "ABORTED ALREADY_EXISTS NOT_FOUND", // the original API has only codes
-	"scopes.py":   "BEFORE_ASYNC_WITH BEFORE_WITH CACHE CALL EXTENDED_ARG GET_AWAITABLE LOAD_CONST LOAD_SPECIAL SEND SETUP_WITH YIELD_FROM",
+	"scopes.py": "BEFORE_ASYNC_WITH BEFORE_WITH CACHE CALL EXTENDED_ARG GET_AWAITABLE LOAD_COMMON_CONSTANT LOAD_CONST LOAD_SPECIAL PUSH_NULL " +
+		"SEND SETUP_WITH YIELD_FROM",
+	"ReservedConnection.java": "OPEN", // pgJDBC's transaction state
 }
 
 var (
