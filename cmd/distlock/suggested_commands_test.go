@@ -76,7 +76,7 @@ func TestSuggestedCommandsUseASuggester(t *testing.T) {
 		}
 		for _, text := range messagesIn(t, file) {
 			for _, m := range command.FindAllStringSubmatch(text, -1) {
-				isHelp := m[2] != "" || strings.HasPrefix(text, `"  distlock `) // or an example
+				isHelp := m[2] != "" || strings.HasPrefix(text[1:], "  distlock ") // or an example
 				isCompleted := dir == "doctor" && suggest.FlagsFor(m[1]) != ""
 				if !isHelp && !isCompleted {
 					t.Errorf("%s spells out %q in %s; use remote.Suggester", file, m[1], text)

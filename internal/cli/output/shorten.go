@@ -60,20 +60,3 @@ func resetIfColored(text string) string {
 	}
 	return ""
 }
-
-// Wrap returns begin followed by text, in lines of width columns with a hanging indent. A width of 0 means no limit.
-func Wrap(begin, text string, width int) string {
-	var done strings.Builder
-	line, empty := begin, true
-	for word := range strings.FieldsSeq(text) {
-		if width > 0 && !empty && runewidth.StringWidth(line)+1+runewidth.StringWidth(word) > width {
-			done.WriteString(line + "\n")
-			line, empty = strings.Repeat(" ", len(begin)), true
-		}
-		if !empty {
-			line += " "
-		}
-		line, empty = line+word, false
-	}
-	return done.String() + line + "\n"
-}

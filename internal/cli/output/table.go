@@ -26,6 +26,7 @@ const (
 	Status                // a state, in color
 	Outcome               // a state and who caused it; continues on the next line instead of losing anything
 	Redundant             // follows from other columns, and is omitted if the row is too wide
+	Address               // is never truncated, and goes below its row if the row is too wide
 	Sentence              // has no heading, and goes below its row, where a terminal wraps it
 )
 
@@ -107,8 +108,23 @@ func (t *table) shrink(width int) {
 			t.omitted[i] = true
 		}
 	}
+	for i, c := range slices.Backward(t.columns) {
+		if c.Kind == Address && t.width()-t.slack(Text) > width {
+			t.omitted[i] = true
+		}
+	}
 	t.narrow(width, Text, 0)
 	t.narrow(width, Name, 0)
+}
+
+// slack returns by how much the columns of one kind can be narrowed.
+func (t *table) slack(kind Kind) (total int) {
+	for i, c := range t.columns {
+		if c.Kind == kind && c.MinWidth > 0 {
+			total += max(t.widths[i]-c.MinWidth, 0)
+		}
+	}
+	return total
 }
 
 // narrow narrows the widest columns of one kind, but not below floor, until a row fits in width.
@@ -165,6 +181,9 @@ func (t *table) write(cells []string) error {
 		case c.Kind == Sentence && cell != "":
 			continued.WriteString(Wrap(strings.Repeat(" ", t.widths[0]+gap), cell, WidthOf(t.w)))
 			continue
+		case c.Kind == Address && t.omitted[i] && cell != "" && cell != "-":
+			continued.WriteString("  └ " + strings.ToLower(c.Name) + ": " + cell + "\n")
+			continue
 		case t.omitted[i]:
 			continue
 		case c.MinWidth == Optional:
@@ -173,7 +192,7 @@ func (t *table) write(cells []string) error {
 			cell, below = c.fit(cell, t.widths[i])
 		}
 		if below != "" {
-			continued.WriteString("  └ " + below + "\n")
+			continued.WriteString(WrapWithIndent("  └ ", "    ", below, WidthOf(t.w)))
 		}
 		padding := strings.Repeat(" ", max(t.widths[i]-runewidth.StringWidth(cell), 0)+gap)
 		if isTerminal && (c.Kind == Status || c.Kind == Outcome) {

@@ -25,3 +25,21 @@ func TestNamesForScripts(t *testing.T) {
 		}
 	}
 }
+
+// TestAddressesStayWhole narrows the version as long as that is enough, and then moves addresses below their rows.
+func TestAddressesStayWhole(t *testing.T) {
+	columns := []Column{{Name: "VERSION", MinWidth: 7, Kind: Text}, {Name: "CLIENTS", Kind: Address}, {Name: "PEERS", Kind: Address}}
+	for width, want := range map[int]string{
+		41: "v0.0.0-20270104  127.0.0.1:17144  127.0.0.1:17145\n",
+		40: "v0.0.0-20270104  127.0.0.1:17144\n  └ peers: 127.0.0.1:17145\n",
+		23: "v0.0.0-20270104\n  └ clients: 127.0.0.1:17144\n  └ peers: 127.0.0.1:17145\n",
+	} {
+		var out bytes.Buffer
+		tab := &table{w: &out, columns: columns, widths: []int{15, 15, 15}, omitted: make([]bool, 3)}
+		tab.shrink(width)
+		err := tab.write([]string{"v0.0.0-20270104", "127.0.0.1:17144", "127.0.0.1:17145"})
+		if err != nil || out.String() != want || tab.width() > width {
+			t.Errorf("row for %d columns = %q (%d columns), %v, want %q", width, &out, tab.width(), err, want)
+		}
+	}
+}
