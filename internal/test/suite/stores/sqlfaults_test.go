@@ -323,7 +323,15 @@ func mysqlLevels() []string {
 // waiting has, for each database, a query that counts the connections waiting for a table.
 var waiting = map[*database]string{
 	databases[0]: "SELECT COUNT(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%%%s%%'",
-	databases[1]: "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%%%s%%' AND id <> CONNECTION_ID()",
+	databases[1]: "SELECT COUNT(*) FROM " + processList() + " WHERE info LIKE '%%%s%%' AND id <> CONNECTION_ID()",
+}
+
+// processList names the table of running statements. MySQL cannot read the older one while a statement has binary arguments.
+func processList() string {
+	if isMariaDB {
+		return "information_schema.processlist"
+	}
+	return "performance_schema.processlist"
 }
 
 // TestFirstWritersAreAllAdmitted has many writers write a resource for the first time, and rolls the first
@@ -374,7 +382,8 @@ func TestFirstWritersAreAllAdmitted(t *testing.T) {
 						admin := on.open(t)
 						for n := 0; n < writers && ctx.Err() == nil; {
 							if err := admin.QueryRowContext(ctx, fmt.Sprintf(query, watched)).Scan(&n); err != nil {
-								t.Fatal(err)
+								t.Errorf("failed to count the waiting writers: %v", err)
+								break
 							}
 						}
 					}

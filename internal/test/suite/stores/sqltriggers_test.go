@@ -367,16 +367,27 @@ func TestAdmitOutsideATransaction(t *testing.T) {
 				admission, err := x.guard.Admit(ctx, tx, "r", pass(7))
 				// Checking a *sql.Tx would cost every write a round trip. MariaDB and SQLite notice without one.
 				trustsTx := how == "ended" && (on.name == "PostgreSQL" || on.name == "MySQL")
-				if !trustsTx {
+				switch {
+				case !trustsTx:
 					if err == nil || !strings.Contains(err.Error(), "no transaction is open") {
 						t.Errorf("Admit = %v", err)
 					}
-				} else if err := errors.Join(err, admission.Confirm(ctx)); !errors.Is(err, sqlfence.ErrAdmissionLost) {
-					t.Errorf("Confirm = %v", err)
+				case err != nil:
+					t.Fatalf("Admit = %v", err)
+				case on.name == "PostgreSQL": // MySQL confirms until another pass is admitted, because no write was late until then
+					if err := admission.Confirm(ctx); !errors.Is(err, sqlfence.ErrAdmissionLost) {
+						t.Errorf("Confirm = %v, want ErrAdmissionLost", err)
+					}
 				}
 				// No transaction is left open.
 				if err := (rows{x}).Write(ctx, "r", pass(8), "bob's"); err != nil {
 					t.Error(err)
+				}
+				if !trustsTx {
+					return
+				}
+				if err := admission.Confirm(ctx); !errors.Is(err, sqlfence.ErrAdmissionLost) {
+					t.Errorf("Confirm after a later holder's write = %v, want ErrAdmissionLost", err)
 				}
 			})
 		}
