@@ -86,6 +86,11 @@ func (t *table) flush() error {
 			t.widths[i] = min(t.widths[i], maxColumnWidth)
 		}
 	}
+	for i, isOmitted := range t.omitted {
+		if isOmitted {
+			header[i] = "" // an address's heading does not go below the header
+		}
+	}
 	if err := t.write(header); err != nil {
 		return err
 	}
