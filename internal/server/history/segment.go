@@ -161,6 +161,7 @@ func (t *txn) drop(key []byte) error {
 	}
 	t.Since = max(t.Since, s.Last+1)
 	t.Gaps, t.Counted = overlapping(t.Gaps, t.Since, forever), overlapping(t.Counted, t.Since, forever)
+	t.Contended = overlapping(t.Contended, t.Since, forever)
 	return errors.Join(t.dropEvents(s.Revision), t.segments.DeleteBucket(s.key))
 }
 
