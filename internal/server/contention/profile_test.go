@@ -111,33 +111,109 @@ func TestUnreadableLocksAreLeftOut(t *testing.T) {
 
 func TestTimeWithoutListedHolder(t *testing.T) {
 	const second = int64(time.Second)
-	s := newSweep(history.Coverage{Until: 60 * second, Counted: []history.Period{{From: 8 * second, To: 9 * second, Holds: 5}}}, new(requests))
+	s := newSweep(history.Coverage{Until: 60 * second, Contended: []history.Period{{From: 8 * second, To: 9 * second, Holds: 5}}}, new(requests), isElection)
 	s.start("lock")
 	s.add(&history.Span{Owner: "cron", Closed: true, End: 3 * second})
 	s.add(&history.Span{Queued: true, End: 10 * second})
-	s.add(&history.Span{Counted: 700, Start: 4 * second, End: 6 * second})
+	s.add(&history.Span{Counted: 700, Contended: true, Start: 4 * second, End: 6 * second})
 	got := s.finish().result()
 	if got.NoHolder != 7 || got.UnknownHolder != 3 || got.Holds != 700 || got.CountedHolds != 700 || len(got.Holders) != 0 {
 		t.Errorf("row = %+v, want 7 s without a holder, 3 s behind unknown ones, and 700 counted holds", got)
 	}
 }
 
-func TestManyOwnersDoNotHideTheLargest(t *testing.T) {
-	var row tally
-	row.reset("lock", false)
-	for _, owner := range numbered("request-%d", 3*maxOwners) {
-		row.charge(owner, 1)
-		row.charge("frequent", 0.25)
-	}
-	if got, want := row.result().Holders[0], (Share{"frequent", 0.75 * maxOwners}); got != want || len(row.owners) > maxOwners {
-		t.Errorf("first of %d owners = %v, want %v", len(row.owners), got, want)
+func TestUncontendedCountsExplainNoWaiting(t *testing.T) {
+	s := newSweep(history.Coverage{Until: 10e9, Counted: []history.Period{{To: 10e9, Holds: 5}}}, new(requests), isElection)
+	s.start("lock")
+	s.add(&history.Span{Counted: 700, End: 6e9})
+	s.add(&history.Span{Queued: true, Start: 1e9, End: 3e9})
+	if got := s.finish().result(); got.NoHolder != 2 || got.TooLow || got.Worst != (Moment{"lock", 1e9, 3e9, 2}) {
+		t.Errorf("row = %+v, want exactly 2 s without a holder, as the worst moment", got)
 	}
 }
 
-func TestWithoutProcessID(t *testing.T) {
-	for owner, want := range map[string]string{"web-3:4711": "web-3", "web-3": "web-3", "web:": "web:", ":1": ":1", "a:1:2": "a:1", "a:b1": "a:b1"} {
-		if got := withoutProcessID(owner); got != want {
-			t.Errorf("withoutProcessID(%q) = %q, want %q", owner, got, want)
+func TestStandbysAddNoTime(t *testing.T) {
+	withRig(t, func(r *rig) {
+		stepDown := r.acquire("scheduler-1", "leader/a")
+		r.acquire("scheduler-2", "leader/a")
+		r.acquire("scheduler-3", "leader/a")
+		time.Sleep(time.Second)
+		request := everything()
+		request.Since = now()
+		r.acquire("scheduler-4", "leader/a")
+		r.acquire("slow", "orders")
+		r.acquire("web", "orders")
+		time.Sleep(time.Second)
+		stepDown()
+		p := r.profile(request)
+		if rowNames(p) != "orders leader/*" || p.Rows[1].Sums != (Sums{Standbys: 2, Holds: 2}) || p.Total.Waited != 1 || p.Total.Standbys != 2 {
+			r.Errorf("rows = %+v, want 1 s on orders, and two standbys without any other figure", p.Rows)
 		}
+	})
+}
+
+func TestWorstMomentShowsTheBlamedWorkload(t *testing.T) {
+	withRig(t, func(r *rig) {
+		// block makes a request wait for some seconds in the middle of a hold.
+		block := func(owner, lock string, seconds time.Duration) Moment {
+			since, release := now(), r.acquire(owner, lock)
+			time.Sleep(time.Second)
+			giveUp := r.acquire("web", lock)
+			time.Sleep(seconds * time.Second)
+			giveUp()
+			until := now()
+			time.Sleep(time.Second)
+			release()
+			return Moment{lock, since, until, float64(seconds)}
+		}
+		block("audit-x2k9p:1", "ledger/1", 2)
+		want := block("audit-bm9bc:1", "ledger/2", 3)
+		block("audit-wvnnl:1", "ledger/2", 2)
+		block("db-0:1", "ledger/3", 5)
+		row := r.profile(everything()).Rows[0]
+		if got := fmt.Sprint(row.Holders[0], row.Workloads); got != "{db-0 5} [{audit-* 7} {db-0 5}]" || row.Worst != want {
+			r.Errorf("shares = %s and worst = %+v, want db-0 as the first holder, audit-* as the first workload, and %+v", got, row.Worst, want)
+		}
+	})
+}
+
+func TestFloodMakesFiguresTooLowOnlyIfItWaits(t *testing.T) {
+	withRig(t, func(r *rig) {
+		for _, flood := range []struct {
+			locks, waiters, rounds int
+			wantRow, wantTotal     bool
+		}{
+			{locks: 1, rounds: 21_000},
+			{locks: 1, waiters: 1, rounds: 10_500, wantRow: true, wantTotal: true},
+			{locks: 2000, waiters: 1, rounds: 2000, wantTotal: true}, // counted without their names
+		} {
+			request := everything()
+			request.Since = now()
+			for i := range flood.rounds {
+				r.block(fmt.Sprint("busy/", i%flood.locks), flood.waiters, 0)
+			}
+			for range 3 {
+				r.block("orders/1", 1, 125*time.Millisecond)
+			}
+			p := r.profile(request)
+			if orders := p.Rows[0]; orders.TooLow || orders.Waited != 0.375 || orders.Holders[0] != (Share{"slow", 0.375}) {
+				r.Errorf("beside %+v, first row = %+v, want exactly 0.375 s behind slow", flood, orders)
+			}
+			if p.Rows[1].TooLow != flood.wantRow || p.Total.TooLow != flood.wantTotal {
+				r.Errorf("beside %+v, too low = %v in its row and %v in the total", flood, p.Rows[1].TooLow, p.Total.TooLow)
+			}
+		}
+	})
+}
+
+// block holds a lock for some time while requests wait, and then lets each of them hold it.
+func (r *rig) block(name string, waiters int, held time.Duration) {
+	ends := []func(){r.acquire("slow", name)}
+	for range waiters {
+		ends = append(ends, r.acquire("web", name))
+	}
+	time.Sleep(held)
+	for _, end := range ends {
+		end()
 	}
 }
