@@ -39,7 +39,7 @@ type Config struct {
 // command and two lock names.
 const (
 	shellAdvice = `
-The cluster now runs a queue, a semaphore, an election and a chain of waiters.
+The cluster now runs a queue, a semaphore, an election, divided work and a chain of waiters.
 Open the console at http://%[1]s, or try these in another terminal:
 
   export DISTLOCK_ENDPOINTS=%[2]s
@@ -52,7 +52,7 @@ Open the console at http://%[1]s, or try these in another terminal:
 Press Ctrl-C to stop the cluster and delete its data. Then unset DISTLOCK_ENDPOINTS.
 `
 	imageAdvice = `
-The cluster now runs a queue, a semaphore, an election and a chain of waiters.
+The cluster now runs a queue, a semaphore, an election, divided work and a chain of waiters.
 Try these in another terminal, with the CONTAINER that "docker ps" shows:
 
   demo() { docker exec -e DISTLOCK_ENDPOINTS=%[2]s CONTAINER distlock "$@"; }

@@ -187,6 +187,10 @@ func TestWorkload(t *testing.T) {
 		if _, err := c.Acquire(ctx, queueLock, client.Wait(15*time.Second)); err != nil {
 			t.Errorf("the user's turn in the queue did not come: %v", err)
 		}
+		time.Sleep(15 * time.Second) // the workers settle
+		if info, err := c.Get(ctx, "outbox/items/asia"); err != nil || len(info.Holders) != 1 {
+			t.Errorf("outbox/items/asia = %+v, %v; want it held by a worker", info, err)
+		}
 		status, err := c.Admin().Status(ctx)
 		if err != nil || len(status.Members) != 3 {
 			t.Fatalf("status = %+v, %v; want three members", status, err)

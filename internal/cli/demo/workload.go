@@ -42,6 +42,7 @@ func startWorkload(ctx context.Context, c *cluster) (*workload, error) {
 		{"payout", 1, holdWhile("payments/payouts", hold("payments/settlement", 2*time.Second))},
 		{"web", 8, sell},
 		{"restock", 1, restock},
+		{"outbox", 3, deliver},
 	}
 	w := &workload{}
 	ctx, w.cancel = context.WithCancel(ctx)
@@ -80,6 +81,15 @@ func sell(ctx context.Context, locks *client.Client) {
 func restock(ctx context.Context, locks *client.Client) {
 	hold("inventory/sku-2", 10*time.Second)(ctx, locks)
 	sleep(ctx, 10*time.Second)
+}
+
+// deliver works on a share of the shards until the demo ends.
+func deliver(ctx context.Context, locks *client.Client) {
+	shards := client.FixedItems("africa", "america", "asia", "australia", "europe", "india")
+	locks.Divide(ctx, "outbox", shards, func(ctx context.Context, _ string, _ *client.Lock) error {
+		<-ctx.Done()
+		return nil
+	})
 }
 
 // hold returns a job that holds a lock for about d.
