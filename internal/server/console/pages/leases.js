@@ -3,11 +3,12 @@
 import { change, throttled, pages, read } from './api.js';
 import { openDialog } from './dialog.js';
 import { bdi, h, visible } from './dom.js';
+import { filters } from './filters.js';
 import { section } from './lock.js';
 import { orderOf } from './order.js';
 import { table } from './table.js';
 import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
-import { containing, facts, filters, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
+import { containing, facts, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
 
 /** The latest listing. It is reused for other filters, unless there are so many leases that the server must filter them. */
 let cache = {};
@@ -45,7 +46,7 @@ export function leases(app, filter) {
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)],
           all.length >= maxLeases && ', list truncated: filter by owner or principal')),
-        filters('leases', filter, [['search', 'Search', 'part of an owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
+        filters('leases', filter, [['search', 'Search', 'Search by owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
           label: 'Leases', layout: 'leases', items, order, key: l => String(l.leaseId),
           columns: [['Lease', 'id', 'id'], ['Owner', 'who', 'owner'], ['TTL left', 'ttl'], ['Holds', 'number', 'holds'], ['Waiting', 'number', 'waiting']],

@@ -102,15 +102,6 @@ export function containing(search = '') {
 /** The placeholder for an empty list that has not finished loading; false once it has. */
 export const loadingState = live => !live.read && (live.state === 'lost' ? emptyState('Unavailable', live.failure.message) : emptyState('Loading locks'));
 
-/** The filter fields above a list. */
-export function filters(view, filter, fields) {
-  const go = (name, value) => refilter(view, { ...filter, [name]: value });
-  return h('form', { class: 'filters', role: 'search', onsubmit: e => e.preventDefault() }, fields.map(([name, label, hint]) =>
-    hint === undefined
-      ? h('label', { class: 'check' }, h('input', { type: 'checkbox', name, checked: Boolean(filter[name]), onchange: e => go(name, e.target.checked ? 'yes' : '') }), label)
-      : h('label', {}, h('span', {}, label), h('input', { type: 'search', name, value: filter[name] ?? '', placeholder: hint, spellcheck: 'false', autocomplete: 'off', oninput: e => go(name, e.target.value) }))));
-}
-
 /** Renders [label, value] pairs as a description list. */
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).map(([name, what]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, what))));
 

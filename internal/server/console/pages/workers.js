@@ -1,13 +1,14 @@
 // The list of workers, and how they have divided their items.
 
 import { bdi, h } from './dom.js';
+import { filters } from './filters.js';
 import { command, count, elided, plural } from './format.js';
 import { Groups, failingIn, unownedIn } from './groups.js';
 import { orderOf } from './order.js';
 import { badge } from './outcome.js';
 import { Poll } from './poll.js';
 import { table } from './table.js';
-import { emptyState, filters, loadingState, mark, ownerCell, to } from './views.js';
+import { emptyState, loadingState, mark, ownerCell, to } from './views.js';
 
 /** @import { Group, Row } from './groups.js' */
 
@@ -53,7 +54,7 @@ export function workers({ live, paint }, filter) {
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Workers'),
           h('p', { role: 'status' }, groups && [plural(groups.length, 'group'), poll.failure && `; failed to refresh: ${poll.failure.message}`])),
-        filters('workers', filter, [['group', 'Group', 'outbox']]),
+        filters('workers', filter, [['group', 'Group', 'Name of a group']]),
         h('ul', { class: 'plain' }, groups?.map(summary)),
         items?.length ? table({
           label: 'Workers', layout: 'workers', items, order, cells, key: row => `${row.leaseId} ${row.group}`,

@@ -67,7 +67,7 @@ func TestTimeline(t *testing.T) {
 	n.call("locks/release", object{"name": "job", "token": n.hold("job", "first")}, "")
 
 	p := openPage(t, n, "#/locks")
-	p.do(chromedp.SendKeys(".filters [name=prefix]", "job"))
+	p.do(click(".filters button"), chromedp.SendKeys(".filters [name=prefix]", "job"))
 	p.waitForText("Open the free lock job")
 	p.do(click("a[href='#/lock/job']"))
 	p.bars(`^first, principal anonymous, token 1, exclusive\. Held .* Released\.$`)
