@@ -1,5 +1,6 @@
 // Confirmation and input dialogs.
 
+import { dismissConfirmation, showConfirmation } from './confirmation.js';
 import { bdi, h, render, visible } from './dom.js';
 import { rememberFocus } from './focus.js';
 import { facts } from './views.js';
@@ -8,9 +9,9 @@ import { facts } from './views.js';
  * Opens a modal form and passes its values to run. Each field is [name, label, value, input type].
  * target has the [label, value] pairs that identify what the action affects.
  * If type is set, the user must type that text, as displayed, to confirm. If run fails, the dialog
- * stays open and shows the error.
+ * stays open and shows the error. Otherwise the page confirms the action with the text that done returns for the values.
  */
-export function openDialog({ title, target, text, fields = [], type, action, destructive, run }) {
+export function openDialog({ title, target, text, fields = [], type, action, destructive, run, done }) {
   const errorText = h('p', { role: 'alert' });
   const submit = h('button', { type: 'submit', class: destructive ? 'danger' : 'main', disabled: type !== undefined }, action);
   const typed = type !== undefined && h('label', {}, h('span', {}, 'Type ', h('code', {}, bdi(type)), ' to confirm'),
@@ -22,8 +23,10 @@ export function openDialog({ title, target, text, fields = [], type, action, des
       submit.disabled = true;
       errorText.textContent = '';
       try {
-        await run(Object.fromEntries(new FormData(e.target)));
+        const values = Object.fromEntries(new FormData(e.target));
+        await run(values);
         close();
+        if (done) showConfirmation(await done(values));
       } catch (error) {
         render(errorText, error.message);
         submit.disabled = false;
@@ -37,6 +40,7 @@ export function openDialog({ title, target, text, fields = [], type, action, des
     box.remove();
     restoreFocus();
   });
+  dismissConfirmation();
   document.body.append(box);
   box.showModal();
 }

@@ -132,6 +132,7 @@ function revokeAction(app, lease, names) {
       target: [...ownerFacts(lease), tokens.length > 0 && [lease.holdCount > 1 ? 'Tokens' : 'Token', nameList(tokens, lease.holdCount)]],
       text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
       run: () => change('leases/revoke', { leaseId, by: app.principal }),
+      done: () => `Revoked lease ${leaseId}.`,
     }),
   }, 'Revoke…'));
 }
