@@ -61,7 +61,7 @@ async function send(path, options) {
     response = await fetch(path, { ...options, headers, redirect: 'error' });
   } catch (error) {
     if (options.signal?.aborted && options.signal.reason?.name === 'AbortError') throw error;
-    throw new Failure({ message: 'the server is not responding' });
+    throw new Failure({ message: error.name === 'TimeoutError' ? 'the request timed out' : 'the server is not responding' });
   }
   syncClock(response, sentAt);
   if (response.ok) return response;

@@ -3,6 +3,7 @@
 import { read } from './api.js';
 import { bdi, h } from './dom.js';
 import { count, localTime } from './format.js';
+import { isUnannounced } from './outage.js';
 import { badge } from './outcome.js';
 import { address, containing, mark, showAll, to } from './views.js';
 
@@ -19,15 +20,18 @@ const maxAge = 20_000; // ms for which a response counts as current; a hidden ta
 /** @type {() => Promise<Verdict[]>} */
 export const readVerdicts = async () => (await read('locks/expectations')).verdicts;
 
-/** Says why the table may be incomplete or out of date, or returns ''. @type {(app: App, verdicts: Poll<Verdict[]>) => string} */
-function obstacle({ pulse }, verdicts) {
-  if (verdicts.failure?.unsupported) return 'This server or its leader is too old to check expectations. Upgrade all members.';
-  if (pulse.status && !pulse.failure && !pulse.status.leader) return 'Nothing can be checked without a leader.';
-  return verdicts.failure ? `Failed to check the expectations: ${verdicts.failure.message}.` : '';
+/** Whether a check is impossible. @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
+function cannotCheck({ pulse }, verdicts) {
+  const isLeaderless = Boolean(pulse.status) && !pulse.failure && !pulse.status.leader;
+  return isLeaderless || Boolean(verdicts.failure);
 }
 
+/** @type {(failure: import('./api.js').Failure) => string} */
+const explain = failure => failure.unsupported ? 'This server or its leader is too old to check expectations. Upgrade all members.'
+  : `Failed to check the expectations: ${failure.message}.`;
+
 /** @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
-const areCurrent = (app, verdicts) => !obstacle(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;
+const areCurrent = (app, verdicts) => !cannotCheck(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;
 
 /** Says what a calm headline rests on. @type {(expected: number) => string} */
 function basis(expected) {
@@ -86,16 +90,16 @@ function searchableTable(app) {
 export function attention(app, verdicts) {
   const list = searchableTable(app);
   return figures => {
-    const rows = verdicts.value ?? [], unmet = rows.filter(v => !v.met), problem = obstacle(app, verdicts);
+    const rows = verdicts.value ?? [], unmet = rows.filter(v => !v.met);
     const isCalm = !unmet.length && areCurrent(app, verdicts);
-    let title = problem ? 'Health is unknown' : 'Checking';
+    let title = cannotCheck(app, verdicts) ? 'Health is unknown' : 'Checking';
     if (unmet.length) title = [badge('failed'), `Needs attention (${count(unmet.length)})`];
     else if (isCalm) title = [badge('met'), 'All checks pass'];
     return h('section', { class: 'attention verdicts', key: 'attention' },
       h('header', {},
         h('div', {},
           h('h2', {}, title),
-          problem && h('p', { class: 'note' }, problem, rows.length > 0 && ' The rows may be out of date.'),
+          isUnannounced(verdicts.failure) && h('p', { class: 'note' }, explain(verdicts.failure), rows.length > 0 && ' The rows may be out of date.'),
           isCalm && h('p', { class: 'quiet' }, basis(rows.length), !app.may('read', '') && ' This covers only the locks that you may read.')),
         figures),
       list(unmet, true));

@@ -7,7 +7,7 @@ import { bdi, draw, h } from './dom.js';
 import { section } from './lock.js';
 import { ago, count, milliseconds, plural, short, since, until } from './format.js';
 import { faultOf, lagOf, responds } from './health.js';
-import { facts, mark, emptyState } from './views.js';
+import { facts, failedState, mark, emptyState } from './views.js';
 
 export function cluster(app) {
   const { pulse } = app;
@@ -16,7 +16,7 @@ export function cluster(app) {
     command: 'distlock cluster status',
     render() {
       const { status, health, samples } = pulse;
-      if (!status) return [h('h1', {}, 'Cluster'), pulse.failure ? emptyState('Unavailable', pulse.failure.message) : emptyState('Loading cluster status')];
+      if (!status) return [h('h1', {}, 'Cluster'), pulse.failure ? failedState(pulse.failure) : emptyState('Loading cluster status')];
       const admin = app.may('admin', '');
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Cluster'), h('p', { role: 'status' }, plural(status.members.length, 'member'), ', ', status.leader ? `leader ${status.leader}` : mark('lost', 'no leader'), ` in term ${count(status.term)}`)),

@@ -4,7 +4,8 @@
  * @typedef {{id: string, role: string, leader: boolean, healthy: boolean, appliedIndex: number, version: string, policy: string}} Member
  * @typedef {{name: string, variants: {members: string[], value: string}[]}} Difference name is a flag's, and a file has no value
  * @typedef {{nodeId: string, leader: string, members: Member[], settings?: {differences: Difference[]}}} Status
- * @typedef {{kind: string, label: string, problems: string[]}} Verdict kind is a status color, and each problem is a sentence or two
+ * @typedef {{kind: string, label: string, problems: string[], isOutage?: boolean}} Verdict
+ *   kind is a status color, and each problem is a sentence or two
  */
 
 /** The flags of the files that decide who may call, apart from the policy. Other settings differ during any rolling restart that changes them. */
@@ -67,10 +68,10 @@ export function verdictOf({ status, failure }) {
   if (failure) {
     const advice = status?.members.length > 1 ? ' Open the console of another member.' : '';
     const server = status ? `Member ${status.nodeId}, which serves this console,` : 'The server';
-    return { kind: 'lost', label: 'unreachable', problems: [`${server} is unreachable, so the cluster's health is unknown.${advice}`] };
+    return { kind: 'lost', label: 'unreachable', problems: [`${server} is unreachable.${advice}`], isOutage: true };
   }
   if (!status) return { kind: 'free', label: 'checking', problems: [] };
-  if (!status.leader) return { kind: 'lost', label: 'no leader', problems: noLeader(status) };
+  if (!status.leader) return { kind: 'lost', label: 'no leader', problems: noLeader(status), isOutage: true };
   const problems = [...faults(status), ...margin(status), ...differences(status)];
   return problems.length ? { kind: 'lost', label: 'degraded', problems } : { kind: 'held', label: 'cluster healthy', problems };
 }

@@ -8,7 +8,7 @@ import { section } from './lock.js';
 import { orderOf } from './order.js';
 import { table } from './table.js';
 import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
-import { containing, facts, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
+import { containing, facts, failedState, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
 
 /** The latest listing. It is reused for other filters, unless there are so many leases that the server must filter them. */
 let cache = {};
@@ -51,7 +51,7 @@ export function leases(app, filter) {
           label: 'Leases', layout: 'leases', items, order, key: l => String(l.leaseId),
           columns: [['Lease', 'id', 'id'], ['Owner', 'who', 'owner'], ['TTL left', 'ttl'], ['Holds', 'number', 'holds'], ['Waiting', 'number', 'waiting']],
           cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerCell(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
-        }) : failure ? emptyState('Unavailable', failure.message) : reading ? emptyState('Loading leases')
+        }) : failure ? failedState(failure) : reading ? emptyState('Loading leases')
           : emptyState(all.length ? 'No matching leases' : 'No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
       ];
     },
@@ -95,7 +95,7 @@ export function lease(app, { id }) {
 
     render() {
       const path = h('nav', { class: 'path', 'aria-label': 'Breadcrumb' }, h('a', { href: '#/leases' }, 'Leases'));
-      if (!lease) return [path, h('h1', {}, `Lease ${id}`), failure ? emptyState('Unavailable', failure.message) : emptyState('Loading lease')];
+      if (!lease) return [path, h('h1', {}, `Lease ${id}`), failure ? missingLease(failure) : emptyState('Loading lease')];
       const names = lease.holds.flatMap(x => x.locks.map(l => l.name));
       return [
         path,
@@ -115,6 +115,14 @@ export function lease(app, { id }) {
       ];
     },
   };
+}
+
+/** Says why there is no lease to show. Most leases end, so that is no failure. @type {(failure: import('./api.js').Failure) => Node} */
+function missingLease(failure) {
+  const { reason, message, metadata: { cause } = {} } = failure;
+  if (reason === 'LEASE_NOT_FOUND') return emptyState('No such lease', 'It ended too long ago, or it never existed.');
+  if (reason !== 'LEASE_ENDED') return failedState(failure);
+  return cause === 'released' ? emptyState('Released', 'This lease ended normally.') : emptyState('Ended', message);
 }
 
 function revokeAction(app, lease, names) {

@@ -3,6 +3,7 @@
 import { Failure, read, serverNow } from './api.js';
 import { bdi, h } from './dom.js';
 import { ago, command, count, localTime, milliseconds } from './format.js';
+import { isUnannounced, notLoaded } from './outage.js';
 import { describeResult, describeRun, resultOf } from './outcome.js';
 import { containing, mark, refilter, to } from './views.js';
 
@@ -110,7 +111,8 @@ export class HistorySearch {
 
   /** Says why locks may be missing. @param {boolean} isEmpty @returns {unknown} */
   #coverage(isEmpty) {
-    if (this.#failure) return `Only live locks were searched: ${this.#failure.message}.`;
+    if (isUnannounced(this.#failure)) return `Only live locks were searched: ${this.#failure.message}.`;
+    if (this.#failure) return notLoaded;
     if (this.pending) return 'Searching the history…';
     const { since, gaps } = this.#result;
     return [

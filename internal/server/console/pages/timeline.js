@@ -3,6 +3,7 @@
 import { Failure, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { command, count, halved, milliseconds, outcomeText, plural, short } from './format.js';
+import { isUnannounced } from './outage.js';
 import { latestHolds } from './outcome.js';
 import { Period } from './period.js';
 import { address } from './views.js';
@@ -73,14 +74,14 @@ export class Timeline {
   /** @returns {Content} */
   #content() {
     const history = this.#history, failure = this.#failure;
-    if (!history) return note(failure ? explain(failure) : 'Loading history');
+    if (!history) return note(isUnannounced(failure) ? explain(failure) : 'Loading history');
     const since = Math.max(history.from, Date.parse(history.since));
     const { entries, gaps } = history;
     if (this.#wantsScroll) requestAnimationFrame(() => document.querySelector('.timeline')?.scrollIntoView({ block: 'nearest' }));
     this.#wantsScroll = false;
     const equivalent = command('lock history', this.#name, ...this.#period.flags);
     return [
-      note(coverage(history, this.#period, since, this.#narrowedTo > 0), failure && ` Failed to refresh it: ${failure.message}.`),
+      note(coverage(history, this.#period, since, this.#narrowedTo > 0), isUnannounced(failure) && ` Failed to refresh it: ${failure.message}.`),
       h('div', {}, entries.length > 0 && this.#chart(since)),
       this.#layout.crowded && note(`Some bars hide others, because a row has room for ${maxLanes} at a time. The arrow keys reach all of them.`),
       gaps.length > 3 && note(`The history has ${count(gaps.length)} gaps in this period. These are the latest three.`),

@@ -3,6 +3,7 @@
 import { serverNow } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { count, elided, milliseconds, short } from './format.js';
+import { isUnannounced, notLoaded } from './outage.js';
 
 /** URLs of the views. They are fragments, so the server needs no routes for them. */
 export const to = {
@@ -61,6 +62,9 @@ export function remaining(lease, fetchedAt) {
 /** The placeholder for a page with no content. */
 export const emptyState = (title, ...text) => h('div', { class: 'nothing' }, h('h2', {}, title), h('p', {}, text));
 
+/** The placeholder for a page that has failed to load. @type {(failure: import('./api.js').Failure) => Node} */
+export const failedState = failure => isUnannounced(failure) ? emptyState('Unavailable', failure.message) : emptyState(notLoaded);
+
 /** Returns the command-line flags for an owner and principal filter. */
 export const ownerFlags = ({ owner, principal }) => [...(owner ? ['--owner', owner] : []), ...(principal ? ['--principal', principal] : [])];
 
@@ -100,7 +104,7 @@ export function containing(search = '') {
 }
 
 /** The placeholder for an empty list that has not finished loading; false once it has. */
-export const loadingState = live => !live.read && (live.state === 'lost' ? emptyState('Unavailable', live.failure.message) : emptyState('Loading locks'));
+export const loadingState = live => !live.read && (live.state === 'lost' ? failedState(live.failure) : emptyState('Loading locks'));
 
 /** Renders [label, value] pairs as a description list. */
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).map(([name, what]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, what))));

@@ -5,10 +5,11 @@ import { filters } from './filters.js';
 import { command, count, elided, plural } from './format.js';
 import { Groups, failingIn, unownedIn } from './groups.js';
 import { orderOf } from './order.js';
+import { isUnannounced } from './outage.js';
 import { badge } from './outcome.js';
 import { Poll } from './poll.js';
 import { table } from './table.js';
-import { emptyState, loadingState, mark, ownerCell, to } from './views.js';
+import { emptyState, failedState, loadingState, mark, ownerCell, to } from './views.js';
 
 /** @import { Group, Row } from './groups.js' */
 
@@ -49,11 +50,11 @@ export function workers({ live, paint }, filter) {
     render() {
       if (live.read) poll.tick(); // the watch must start first, so that no change is missed
       if (groups !== poll.value) [groups, items] = [poll.value, poll.value?.flatMap(group => [...group.rows.values()]).sort(order.compare)];
-      const placeholder = () => loadingState(live) || (poll.failure ? emptyState('Unavailable', poll.failure.message)
+      const placeholder = () => loadingState(live) || (poll.failure ? failedState(poll.failure)
         : groups ? emptyState('No workers', 'Programs that share items with Divide appear here.') : emptyState('Loading locks'));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Workers'),
-          h('p', { role: 'status' }, groups && [plural(groups.length, 'group'), poll.failure && `; failed to refresh: ${poll.failure.message}`])),
+          h('p', { role: 'status' }, groups && [plural(groups.length, 'group'), isUnannounced(poll.failure) && `; failed to refresh: ${poll.failure.message}`])),
         filters('workers', filter, [['group', 'Group', 'Name of a group']]),
         h('ul', { class: 'plain' }, groups?.map(summary)),
         items?.length ? table({

@@ -181,7 +181,7 @@ func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
 		"verdicts.failure = failure(404)": "^" + unknown + ".*too old.*unknown$",
 		"verdicts.failure = failure(501)": "^" + unknown + ".*too old.*unknown$",
 		"verdicts.failure = failure(403)": "^" + unknown + ".*HTTP 403.*unknown$",
-		"app.pulse.status.leader = ''":    "^" + unknown + ".*without a leader.*unknown$",
+		"app.pulse.status.leader = ''":    "^" + unknown + `\|unknown$`,
 		"verdicts.fetchedAt -= 60000":     `^Checking\|unknown$`,
 		"verdicts.value[0].met = false; verdicts.failure = failure(503)": "^Needs attention.*may be out of date.*unmet$",
 	} {

@@ -57,7 +57,7 @@ func TestHealthOnEveryPage(t *testing.T) {
 	p.goTo("#/overview")
 	p.waitFor("/^(Welcome|Needs attention)/.test(document.querySelector('main h2').textContent)")
 	nodes[second].kill()
-	p.waitForText("Nothing can be checked without a leader.")
+	p.waitForHealth("no leader", "sees no leader")
 	p.goTo("#/cluster")
 	p.waitForHealth("no leader", fmt.Sprintf("Member n%d sees no leader, and cannot reach n%d and n%d.", leader+1, min(first, second)+1, max(first, second)+1))
 
