@@ -35,7 +35,8 @@ export function draw(name, properties, ...children) {
   return fill(document.createElementNS('http://www.w3.org/2000/svg', name), properties, children);
 }
 
-const handlers = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onscroll', 'onfocus', 'onpointerover'];
+const handlers = ['onclick', 'oninput', 'onchange', 'onsubmit', 'onkeydown', 'onscroll', 'onfocus', 'onblur',
+  'onpointerover', 'onpointerdown', 'onpointermove', 'onpointerup', 'onpointercancel', 'onpointerleave'];
 
 function fill(node, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {

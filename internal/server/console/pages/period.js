@@ -7,7 +7,7 @@ import { milliseconds } from './format.js';
 const presets = new Map([['15m', '15 minutes'], ['1h', 'hour'], ['6h', '6 hours'], ['24h', '24 hours'], ['168h', '7 days']]);
 
 /** Formats a time for a datetime-local input. @type {(time: number) => string} */
-const localInput = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+const localInput = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
 /** Returns a time in RFC 3339 format, or '' if text is not a time that the API accepts. @type {(text?: string) => string} */
 const timestamp = (text = '') => /^\d{4}-\d\d-\d\d/.test(text) && Date.parse(text) >= 0 ? new Date(text).toISOString().replace('.000', '') : '';
@@ -39,7 +39,7 @@ export class Period {
     const onchange = ({ target }) => set({ since: target.value === 'custom' ? start : target.value });
     const option = (value, text) => h('option', { value, selected: value === (this.preset ? this.since : 'custom') }, text);
     const time = (name, label, value) => h('label', {}, h('span', {}, label), h('input', {
-      type: 'datetime-local', name, value,
+      type: 'datetime-local', step: 1, name, value,
       onchange: ({ target }) => (timestamp(target.value) || name === 'until') && set({ [name]: target.value }), // a partly typed start has no value
     }));
     return h('form', { class: 'period', onsubmit: e => e.preventDefault() },

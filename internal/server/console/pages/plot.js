@@ -1,11 +1,14 @@
 // A plot of stacked bars over time, and the colors of its series.
 
 import { draw, h } from './dom.js';
+import { sumsOf } from './plot-cursor.js';
 import { ticks } from './timeline.js';
 
 /**
  * @import { Gap } from './api.js'
- * @typedef {{color: string, title: string, values: number[], onclick?: () => void}} Series values has one number per equal step of the period
+ * @import { PlotCursor } from './plot-cursor.js'
+ * @typedef {{color: string, name: string, values: number[], onclick?: () => void}} Series values has one number per equal step of the period
+ * @typedef {{label: string, series: Series[], from: number, to: number, gaps: Gap[], onZoom: (period: {since: string, until: string}) => void}} Plot
  */
 
 /** The classes that color a series. */
@@ -30,9 +33,12 @@ function roundUp(peak) {
 
 const axisNumber = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 2 }).format;
 
-/** Stacks the series from the bottom up. @type {(plot: {label: string, series: Series[], from: number, to: number, gaps: Gap[]}) => Node} */
-export function stackedPlot({ label, series, from, to, gaps }) {
-  const sums = series[0].values.map((_, step) => series.reduce((sum, { values }) => sum + values[step], 0));
+/** A finger cannot hover, so a tap on a bar only shows its values. @type {(e: PointerEvent) => boolean} */
+const isTap = e => e.pointerType === 'touch';
+
+/** Stacks the series from the bottom up. @type {(plot: Plot, cursor: PlotCursor) => Node} */
+export function stackedPlot(plot, cursor) {
+  const { label, series, from, to, gaps } = plot, sums = sumsOf(plot);
   const peak = Math.max(...sums), top = roundUp(peak || 1), floors = sums.map(() => 100);
   /** @type {(value: number, step: number) => string} */
   const stackBar = (value, step) => {
@@ -44,13 +50,14 @@ export function stackedPlot({ label, series, from, to, gaps }) {
   const x = time => 100 * (Math.min(Math.max(time, from), to) - from) / (to - from);
   return h('figure', { class: 'plot' },
     h('figcaption', {}, label),
-    h('div', { class: 'area', role: 'img', 'aria-label': `${label}: at most ${axisNumber(peak)}` },
+    h('div', { class: 'area', 'aria-label': `${label}: at most ${axisNumber(peak)}`, ...cursor.properties(plot) },
       h('div', { class: 'levels' }, [top, top / 2, 0].map(level => h('div', {}, h('span', {}, axisNumber(level))))),
       gaps.map(({ since, until }) => {
         const left = x(Date.parse(since));
         return h('i', { class: 'missing', 'left%': left, 'width%': x(until ? Date.parse(until) : to) - left });
       }),
-      draw('svg', { viewBox: `0 0 ${sums.length} 100`, preserveAspectRatio: 'none' }, series.map(({ color, title, values, onclick }) =>
-        draw('path', { key: color, class: color, d: values.map(stackBar).join(''), onclick }, draw('title', {}, title)))),
-      ticks(from, to).map(([time, text]) => h('span', { class: 'tick', 'left%': x(time) }, text))));
+      draw('svg', { viewBox: `0 0 ${sums.length} 100`, preserveAspectRatio: 'none' }, series.map(({ color, values, onclick }) =>
+        draw('path', { key: color, class: color, d: values.map(stackBar).join(''), onclick: e => !isTap(e) && onclick?.() }))),
+      ticks(from, to).map(([time, text]) => h('span', { class: 'tick', 'left%': x(time) }, text)),
+      h('div', { class: 'cursor' }, cursor.render(plot))));
 }

@@ -309,6 +309,9 @@ function period(from, to) {
   return `from ${moment(from)} to ${date(Date.parse(from)) === date(Date.parse(to)) ? toSecond(Date.parse(to)) : moment(to)}`;
 }
 
+/** Describes a period for a heading. @type {(from: string, to: string) => string} */
+export const describePeriod = (from, to) => period(from, to).replace(/^from /, '');
+
 /** @type {(entry: Entry) => Content} */
 function describeEntry(e) {
   const { queuedAt, grantedAt = '', endedAt, slots = [], recall } = e;
