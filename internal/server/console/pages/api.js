@@ -216,6 +216,9 @@ export async function pastEvents(name) {
 const maxEntries = 1_000; // the largest page
 const maxProbes = 19; // enough to bisect a week down to about a second
 
+/** Whether the server missed events. Otherwise it was busy, and only counted some short holds. @type {(gap: Gap) => boolean} */
+export const isRealGap = gap => !gap.counted;
+
 /** @type {(entry: Entry) => number} */
 export const startOf = entry => Date.parse(entry.queuedAt ?? entry.grantedAt ?? '');
 

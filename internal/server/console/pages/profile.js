@@ -6,8 +6,10 @@ import { Failure, read, serverNow } from './api.js';
  * @import { Gap } from './api.js'
  * @import { Period } from './period.js'
  * @typedef {{name: string, waited: string}} Share
+ * @typedef {{lock: string, since: string, until: string}} Moment
  * @typedef {{name: string, isPrefix: boolean, waited: string, waits: number, gaveUp: number, stillWaiting: number, olderWaits: number, holds: number,
- *   countedHolds: number, holders: Share[], noHolder?: string, unknownHolder?: string, locks: Share[], waitedByStep: string[]}} Row
+ *   countedHolds: number, holders: Share[], noHolder?: string, unknownHolder?: string, locks: Share[], waitedByStep: string[],
+ *   standbys?: number, workloads?: Share[], tooLow?: boolean, worst?: Moment}} Row an older leader sends none of the last four
  * @typedef {{rows: Row[], rowCount: number, total: Row, since: string, until: string, historySince: string, gaps: Gap[], shortened: boolean,
  *   refusals: {name: string, count: number, since: string}[]}} Contention
  */

@@ -1,6 +1,6 @@
 // The timeline of a lock: one row per host, and one bar per acquisition. Closed periods have a row of their own.
 
-import { Failure, recentHistory, serverNow, startOf } from './api.js';
+import { Failure, isRealGap, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { command, count, halved, milliseconds, outcomeText, plural, short } from './format.js';
 import { isUnannounced } from './outage.js';
@@ -13,8 +13,9 @@ import { address } from './views.js';
  * @typedef {{live: import('./live.js').Live, pulse: {status: any}, may: (verb: string, name: string) => boolean, paint: () => void}} App
  * @typedef {{lastToken?: number, holderCount: number, waiterCount: number, minHold?: boolean}} Lock
  * @typedef {string | number | false | undefined | Node | unknown[]} Content
- * @typedef {{id: string, start: number, end: number, top: number, label: string, describe: () => Content, entry?: Entry}} Bar
- *   A bar without an entry is a gap. end is Infinity while it lasts.
+ * @typedef {{id: string, start: number, end: number, top: number, label: string, describe: () => Content, entry?: Entry, gap?: Gap,
+ *   isBlamed?: boolean}} Bar
+ *   A bar has an entry or a gap. end is Infinity while it lasts.
  * @typedef {{name: string, isOwner: boolean, height: number}} Row
  */
 
@@ -40,6 +41,7 @@ export class Timeline {
   /** @type {{rows: Row[], bars: Bar[], crowded: boolean}} */
   #layout = { rows: [], bars: [], crowded: false };
   #selected = ''; // the ID of the bar whose details are shown
+  #behind; // the host or workload that the overview blames for the period
   #events = 0; // how many of the lock's events have arrived
   #loadedVersion = '';
   #narrowedTo = 0; // the start of the period, if all of it does not fit
@@ -47,11 +49,12 @@ export class Timeline {
   #wantsScroll; // a URL with a period points at the chart, which a long queue pushes off the screen
   #asOf = 0; // when the history was last known to be current, by the server's clock
 
-  /** @param {App} app @param {string} name @param {{since?: string, until?: string}} query */
+  /** @param {App} app @param {string} name @param {{since?: string, until?: string, behind?: string}} query */
   constructor(app, name, query) {
     this.#app = app;
     this.#name = name;
     this.#period = new Period(query);
+    this.#behind = query.behind;
     this.#wantsScroll = Boolean(query.since);
     app.live.onEvent = e => { if (e.name === name && recordedKinds.includes(e.kind)) this.#events++; };
   }
@@ -67,6 +70,7 @@ export class Timeline {
   #setPeriod(period) {
     window.history.replaceState(null, '', address(`lock/${encodeURIComponent(this.#name)}`, period.query));
     [this.#period, this.#history, this.#failure, this.#loadedVersion, this.#narrowedTo] = [period, null, null, '', 0];
+    this.#behind = undefined;
     if (this.#nextRefresh < Infinity) this.#nextRefresh = 0;
     this.#app.paint();
   }
@@ -76,16 +80,18 @@ export class Timeline {
     const history = this.#history, failure = this.#failure;
     if (!history) return note(isUnannounced(failure) ? explain(failure) : 'Loading history');
     const since = Math.max(history.from, Date.parse(history.since));
-    const { entries, gaps } = history;
+    const { entries } = history, gaps = history.gaps.filter(isRealGap), blamed = this.#layout.bars.find(bar => bar.isBlamed);
     if (this.#wantsScroll) requestAnimationFrame(() => document.querySelector('.timeline')?.scrollIntoView({ block: 'nearest' }));
     this.#wantsScroll = false;
     const equivalent = command('lock history', this.#name, ...this.#period.flags);
     return [
+      blamed && h('p', {}, describeBlame(blamed, this.#layout.bars)),
       note(coverage(history, this.#period, since, this.#narrowedTo > 0), isUnannounced(failure) && ` Failed to refresh it: ${failure.message}.`),
       h('div', {}, entries.length > 0 && this.#chart(since)),
       this.#layout.crowded && note(`Some bars hide others, because a row has room for ${maxLanes} at a time. The arrow keys reach all of them.`),
       gaps.length > 3 && note(`The history has ${count(gaps.length)} gaps in this period. These are the latest three.`),
       gaps.slice(-3).map(gap => note(describeGap(gap))),
+      history.gaps.length > gaps.length && note(countingNote),
       equivalent && note('Equivalent command: ', h('code', {}, equivalent)),
     ];
   }
@@ -116,7 +122,8 @@ export class Timeline {
       if (period !== this.#period) return;
       this.#history = history;
       this.#narrowedTo = history.from > start ? history.from : 0;
-      this.#layout = layOut(this.#history, now);
+      this.#layout = layOut(history, now, blamedHold(history.entries, this.#behind, period));
+      this.#selected ||= this.#layout.bars.find(bar => bar.isBlamed)?.id ?? '';
       [this.#failure, this.#loadedVersion, this.#asOf] = [null, version, now];
     } catch (error) {
       if (!(error instanceof Failure)) throw error;
@@ -136,7 +143,7 @@ export class Timeline {
     const entries = all.filter(bar => bar.entry);
     const lastEnd = Math.max(...entries.map(bar => bar.end < Infinity ? bar.end : Math.max(this.#asOf, grantOf(bar) || bar.start)));
     const to = Math.min(lastEnd, this.#period.end);
-    const from = Math.min(Math.max(entries[0].start, since), to - second);
+    const from = Math.min(Math.max(entries[0].start, since), to - Math.min(second, to - since || second));
     /** @type {(time: number) => number} */
     const x = time => 100 * (Math.min(Math.max(time, from), to) - from) / (to - from);
     const bars = all.filter(bar => bar.entry || bar.end > from && bar.start < to);
@@ -180,7 +187,10 @@ export class Timeline {
 
 const legend = {
   held: 'held', waiting: 'waiting', closed: 'closed', lost: 'hold lost', failed: 'work failed', counted: 'short holds, counted but not listed', missing: 'gap in the history',
+  busy: 'short holds may be missing',
 };
+
+const countingNote = 'The server was too busy to list every short hold in this period, so some may be missing.';
 
 /** @type {(...text: (Content | null)[]) => Node} */
 const note = (...text) => h('p', { class: 'quiet' }, text);
@@ -207,7 +217,8 @@ const grantOf = bar => Date.parse(bar.entry?.grantedAt ?? '');
 /** Returns the kind, start and end of each part of a bar. @type {(bar: Bar) => [string, number, number][]} */
 function segments(bar) {
   const { entry, start, end } = bar;
-  if (!entry || entry.counted) return [[entry ? 'counted' : 'missing', start, end]];
+  if (!entry) return [[isRealGap(bar.gap) ? 'missing' : 'busy', start, end]];
+  if (entry.counted) return [['counted', start, end]];
   if (entry.holdAtLeast) return [['closed', start, end]];
   if (!entry.token) return [['waiting', start, end]];
   /** @type {[string, number, number][]} */
@@ -221,8 +232,26 @@ function segments(bar) {
 /** Removes the process ID from an owner in the clients' default form, HOST:PID. @type {(owner: string) => string} */
 const hostOf = owner => owner.replace(/(?<=.):\d+$/, '');
 
-/** Assigns each entry to a row, and to a lane in it. @type {(history: History, now: number) => {rows: Row[], bars: Bar[], crowded: boolean}} */
-function layOut({ entries, gaps }, now) {
+/** Returns the hold of a host, or of a workload such as audit-*, that covers the most of a period. @type {(entries: Entry[], behind: ?string, period: Period) => ?Entry} */
+function blamedHold(entries, behind, period) {
+  if (!behind) return null;
+  /** @type {(name: string) => boolean} */
+  const matches = name => behind.endsWith('*') ? name.startsWith(behind.slice(0, -1)) : name === behind;
+  /** @type {(hold: Entry) => number} */
+  const overlap = ({ grantedAt, endedAt }) => Math.min(Date.parse(endedAt) || Infinity, period.end) - Math.max(Date.parse(grantedAt), period.start(serverNow()));
+  const holds = entries.filter(e => e.token > 0 && !e.holdAtLeast && matches(hostOf(e.owner) || e.principal));
+  return holds.sort((a, b) => overlap(b) - overlap(a))[0];
+}
+
+/** @type {(hold: Bar, bars: Bar[]) => Content} */
+function describeBlame(hold, bars) {
+  const waits = bars.filter(bar => bar !== hold && bar.entry?.queuedAt && bar.start <= hold.end && (grantOf(bar) || bar.end) >= grantOf(hold));
+  const held = hold.end < Infinity ? ` held the lock for ${short(hold.end - grantOf(hold))}` : ` has held the lock since ${moment(grantOf(hold))}`;
+  return ['The worst moment: ', h('b', {}, who(hold.entry)), held, `, and ${plural(waits.length, 'request')} waited in this period.`];
+}
+
+/** Assigns each entry to a row, and to a lane in it. @type {(history: History, now: number, blamed: ?Entry) => {rows: Row[], bars: Bar[], crowded: boolean}} */
+function layOut({ entries, gaps }, now, blamed) {
   const ids = new Set();
   /** @type {(id: string, start: number, end: string | undefined, describe: () => Content, entry?: Entry) => Bar} */
   const newBar = (id, start, end, describe, entry) => {
@@ -237,16 +266,19 @@ function layOut({ entries, gaps }, now) {
   for (const e of entries) {
     const bar = newBar(`${e.holdAtLeast ? 'closed' : 'entry'}-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
     const owner = hostOf(e.owner) || e.principal;
+    bar.isBlamed = e === blamed;
     bars.push(bar);
     if (e.counted) counted.push(bar);
     else if (e.holdAtLeast) closed.push(bar);
     else if (!owners.get(owner)?.push(bar)) owners.set(owner, [bar]);
   }
-  bars.push(...gaps.map(gap => newBar(`gap-${gap.since}`, Date.parse(gap.since), gap.until, () => describeGap(gap))));
+  bars.push(...gaps.map(gap => ({ ...newBar(`gap-${gap.since}`, Date.parse(gap.since), gap.until, () => describeGap(gap)), gap })));
 
-  // Current holders get their own rows first, and then the owners that held or waited the longest.
+  // The blamed holder and current holders get their own rows first, and then the owners that held or waited the longest.
+  /** @type {(bar: Bar) => number} */
+  const bonus = bar => bar.isBlamed ? Number.MAX_SAFE_INTEGER : bar.end === Infinity && bar.entry?.token ? day : 0;
   /** @type {(own: Bar[]) => number} */
-  const weight = own => own.reduce((sum, bar) => sum + Math.min(bar.end, now) - bar.start + (bar.end === Infinity && bar.entry?.token ? day : 0), 0);
+  const weight = own => own.reduce((sum, bar) => sum + Math.min(bar.end, now) - bar.start + bonus(bar), 0);
   const rest = new Set(owners.size > maxOwners ? [...owners].sort((a, b) => weight(b[1]) - weight(a[1])).slice(maxOwners - 1).map(([name]) => name) : []);
 
   /** @type {Row[]} */
@@ -363,6 +395,6 @@ function describeCaller({ by, byPrincipal, reason }) {
 function describeGap({ since, until, counted, clockStep }) {
   const gap = `Gap ${period(since, until)}`;
   if (clockStep) return `${gap}: a clock was stepped, so holds and waits may be missing or have wrong times.`;
-  if (counted) return `${gap}: the server counted ${plural(counted, 'short hold')} without recording their locks, so some may have been on this one.`;
+  if (counted) return `Busy ${period(since, until)}: the server counted ${plural(counted, 'short hold')} without recording their locks, so some may have been on this one.`;
   return `${gap}: the server missed events, so holds and waits may be missing.`;
 }
