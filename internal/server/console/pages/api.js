@@ -222,10 +222,18 @@ export const isRealGap = gap => !gap.counted;
 /** @type {(entry: Entry) => number} */
 export const startOf = entry => Date.parse(entry.queuedAt ?? entry.grantedAt ?? '');
 
-/** Reads a page, and lists its closed periods among its entries. @type {(query: object) => Promise<Omit<History, 'from'>>} */
+/**
+ * Reads a page, and lists its closed periods among its entries. If a slow server ends the page early, it reads the rest.
+ * @type {(query: object) => Promise<Omit<History, 'from'>>}
+ */
 async function historyPage(query) {
-  const { closedPeriods = [], ...page } = await read('locks/history', query);
-  const entries = [...page.entries, ...closedPeriods.map(period => ({ ...period, grantedAt: period.closedAt }))];
+  const entries = [];
+  let page, missing = query.pageSize;
+  do {
+    page = await read('locks/history', { ...query, pageSize: missing, pageToken: page?.nextPageToken });
+    entries.push(...page.entries, ...(page.closedPeriods ?? []).map(period => ({ ...period, grantedAt: period.closedAt })));
+    missing -= page.entries.length;
+  } while (page.searchedTo && missing > 0);
   return { ...page, entries: entries.sort((a, b) => startOf(a) - startOf(b)) };
 }
 

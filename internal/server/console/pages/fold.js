@@ -1,4 +1,4 @@
-// Groups failed locks by prefix, so that a service's many locks do not bury a job. internal/fold has the same rules, and explains them.
+// Groups locks by prefix, so that a service's many locks do not bury a job. internal/fold has the same rules, and explains them.
 
 /**
  * @import { Entry } from './api.js'
@@ -27,4 +27,17 @@ function merge(prefix, rows) {
   const rare = kinds.filter(alike => alike.length <= few).flat(), common = kinds.filter(alike => alike.length > few).flat();
   const [apart, merged] = rare.length > few ? [[], rows] : [rare, common];
   return [...apart, { prefix, holds: merged.flatMap(row => row.holds) }];
+}
+
+/**
+ * Folds the results of a search within a prefix, in name order. A folded row links to the same search within its own prefix,
+ * so the locks that would fold into the searched prefix itself are listed one by one, after the others.
+ * @type {(locks: {name: string, principal: string}[], within?: string) => Row[]}
+ */
+export function foldResults(locks, within = '') {
+  const rows = fold(locks).sort((a, b) => a.prefix < b.prefix ? -1 : 1);
+  /** @type {(row: Row) => boolean} */
+  const isNarrower = ({ prefix, holds }) => holds.length === 1 || prefix.length > within.length;
+  const others = new Set(rows.filter(row => !isNarrower(row)).flatMap(row => row.holds));
+  return [...rows.filter(isNarrower), ...locks.filter(lock => others.has(lock)).map(lock => ({ prefix: lock.name, holds: [lock] }))];
 }

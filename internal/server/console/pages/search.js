@@ -2,21 +2,23 @@
 
 import { Failure, read, serverNow } from './api.js';
 import { bdi, h } from './dom.js';
-import { ago, command, count, localTime, milliseconds } from './format.js';
+import { foldResults } from './fold.js';
+import { ago, command, count, localTime, milliseconds, plural } from './format.js';
 import { isUnannounced, notLoaded } from './outage.js';
 import { describeResult, describeRun, resultOf } from './outcome.js';
 import { containing, mark, refilter, to } from './views.js';
 
 /**
  * @typedef {import('./api.js').Entry & {name: string}} Entry
- * @typedef {{entries: Entry[], gaps: import('./api.js').Gap[], since: string, nextPageToken: string}} Result
+ * @typedef {{entries: Entry[], gaps: import('./api.js').Gap[], since: string, nextPageToken: string, searchedTo?: string}} Result
+ * @typedef {import('./fold.js').Row} Row
  */
 
 const debounce = 200; // ms
 const minRefreshInterval = 2_000; // ms
 const restFactor = 100; // a search can read the whole history, so a refresh waits this many times as long as it took
 const rowsPerStep = 50;
-const pagesPerStep = 10; // limits a search that finds mostly live locks
+const locksPerStep = 20_000; // most of them are folded
 const day = 86_400_000;
 const periods = new Map([['24h', 'Last 24 hours'], ['168h', 'Last 7 days'], ['all', 'Whole history']]);
 
@@ -34,6 +36,9 @@ export class HistorySearch {
   /** @type {?Failure} */
   #failure = null;
   #steps = 1;
+  #reached = ''; // the last name that an unfinished search has read
+  /** @type {{entries?: Entry[], rows: Row[]}} the rows, and what they were folded from */
+  #folded = { rows: [] };
   #request = new AbortController();
   #timer;
   #version = 0; // of the live locks, when the last search began
@@ -68,9 +73,6 @@ export class HistorySearch {
 
   get #start() { return this.#period === 'all' ? 0 : serverNow() - milliseconds(this.#period); }
 
-  /** @type {(entries: Entry[]) => Entry[]} */
-  #withoutLive = entries => entries.filter(({ name }) => !this.#app.live.get(name));
-
   async #load() {
     this.#request.abort();
     this.#request = new AbortController();
@@ -85,37 +87,43 @@ export class HistorySearch {
 
   /** @param {AbortSignal} signal @returns {Promise<Result>} */
   async #fetch(signal) {
-    const { search: contains, prefix } = this.#filter, rows = this.#steps * rowsPerStep;
-    const query = { filter: 'locks', contains, prefix, since: new Date(this.#start).toISOString() };
-    let result = null;
-    for (let n = 0; n < this.#steps * pagesPerStep; n++) {
-      const page = await readLocks({ ...query, pageSize: result ? 1000 : Math.min(2 * rows, 1000), pageToken: result?.nextPageToken }, signal);
+    const { search: contains, prefix } = this.#filter;
+    const query = { filter: 'locks', contains, prefix, since: new Date(this.#start).toISOString(), pageSize: 1000 };
+    for (let result = null; ;) {
+      const page = await readLocks({ ...query, pageToken: result?.nextPageToken }, signal);
       result = { ...page, entries: [...result?.entries ?? [], ...page.entries] };
-      if (!page.nextPageToken || this.#withoutLive(result.entries).length >= rows) break;
+      if (!page.nextPageToken || result.entries.length >= this.#steps * locksPerStep) return result;
+      this.#reached = page.searchedTo || page.entries.at(-1)?.name;
+      if (this.pending && result.entries.length >= this.#entries.length) this.#entries = result.entries;
+      this.#app.paint();
     }
-    return result;
   }
 
-  /** Returns the rows to show, by name. @returns {{rows: Entry[], hasMore: boolean}} */
-  select() {
-    const all = this.#withoutLive(this.#entries), rows = all.slice(0, this.#steps * rowsPerStep);
-    return { rows, hasMore: all.length > rows.length || Boolean(this.#result?.nextPageToken) };
+  /** The finished locks that have been found, by name. @returns {Entry[]} */
+  get entries() { return this.#entries.filter(({ name }) => !this.#app.live.get(name)); }
+
+  /** @returns {Row[]} */
+  #rows() {
+    const { entries } = this, before = this.#folded.entries;
+    const isUnchanged = before?.length === entries.length && before.every((entry, i) => entry === entries[i]);
+    if (!isUnchanged) this.#folded = { entries, rows: foldResults(entries, this.#filter.prefix) };
+    return this.#folded.rows;
   }
 
   /** Continues the list's count of live locks. @returns {string} */
   summary() {
     if (this.pending || this.#failure) return '';
-    const { rows, hasMore } = this.select();
-    return `, and ${count(rows.length)}${hasMore ? ' or more' : ''} finished`;
+    return `, and ${count(this.entries.length)}${this.#result.nextPageToken ? ' or more' : ''} finished`;
   }
 
   /** Says why locks may be missing. @param {boolean} isEmpty @returns {unknown} */
   #coverage(isEmpty) {
     if (isUnannounced(this.#failure)) return `Only live locks were searched: ${this.#failure.message}.`;
     if (this.#failure) return notLoaded;
-    if (this.pending) return 'Searching the history…';
-    const { since, gaps } = this.#result;
+    if (this.pending) return ['Searching the history…', this.#reached && [' at ', bdi(this.#reached)]];
+    const { since, gaps, nextPageToken } = this.#result;
     return [
+      nextPageToken && ['The search stopped at ', bdi(this.#entries.at(-1).name), '. '],
       isEmpty && ['No finished lock has “', bdi(this.#filter.search), '” in its name. '],
       Date.parse(since) > this.#start ? ['The history starts at ', localTime(since), '.']
         : ['The history reaches back to ', localTime(since), '; choose a longer period to search more of it.'],
@@ -125,21 +133,24 @@ export class HistorySearch {
 
   #showMore() {
     this.#steps++;
-    this.pending = true;
-    this.#load();
+    if (this.#result?.nextPageToken) {
+      this.pending = true;
+      this.#load();
+    }
     this.#app.paint();
   }
 
   /** @returns {Node} */
   render() {
-    const { rows, hasMore } = this.select(), { search, prefix } = this.#filter, period = this.#period;
+    const all = this.#rows(), rows = all.slice(0, this.#steps * rowsPerStep), { search, prefix } = this.#filter, period = this.#period;
+    const hasMore = all.length > rows.length || Boolean(this.#result?.nextPageToken);
     const equivalent = command('lock history', prefix, '--contains', search, '--last', ...(period === 'all' ? [] : ['--since', period]));
     const onchange = ({ target }) => refilter('locks', { ...this.#filter, since: target.value });
     return h('section', { class: 'finished', key: 'finished', 'aria-labelledby': 'finished-title', 'aria-busy': String(this.pending) },
       h('header', {}, h('h2', { id: 'finished-title' }, 'Finished'),
         !(this.#failure && this.#isUnavailable) && h('select', { name: 'since', 'aria-label': 'Period to search', onchange },
           [...periods].map(([value, text]) => h('option', { value, selected: value === period }, text)))),
-      rows.length > 0 && h('ol', {}, rows.map(row)),
+      rows.length > 0 && h('ol', {}, rows.map(found => row(found, this.#filter))),
       hasMore && h('p', {}, h('button', { type: 'button', onclick: () => this.#showMore() }, 'Show more')),
       h('p', { class: 'quiet' }, this.#coverage(!rows.length && !hasMore)),
       rows.length > 0 && equivalent && h('p', { class: 'quiet' }, h('code', {}, equivalent)));
@@ -169,11 +180,17 @@ export function timelineOf({ name, endedAt }) {
   return to.lock(name) + (end < serverNow() - day ? `?since=${new Date(end - day).toISOString()}` : '');
 }
 
-/** @type {(entry: Entry) => Node} */
-function row(entry) {
+/** Links to the locks of a folded row. @type {(row: Row, filter: Record<string, string>) => Node} */
+export const foldedLink = ({ prefix, holds }, filter) => h('a', { href: to.locks({ ...filter, prefix }) }, bdi(`${prefix}* (${plural(holds.length, 'lock')})`));
+
+/** A folded row describes its latest lock. @type {(found: Row, filter: Record<string, string>) => Node} */
+function row(found, filter) {
+  const { prefix, holds } = found, isFolded = holds.length > 1;
+  const entry = holds.reduce((latest, other) => other.token > latest.token ? other : latest);
   const isCompleteHold = entry.token > 0 && entry.endedAt && !entry.endUnknown;
-  return h('li', { key: entry.name },
-    h('a', { href: timelineOf(entry) }, bdi(entry.name)),
-    h('p', {}, describeEnd(entry), ' ', h('span', { class: 'quiet' }, isCompleteHold ? describeRun(entry) : bdi(entry.owner))),
+  return h('li', { key: `${isFolded} ${prefix}` },
+    isFolded ? foldedLink(found, filter) : h('a', { href: timelineOf(entry) }, bdi(entry.name)),
+    h('p', {}, isFolded && [h('span', { class: 'quiet' }, 'the latest:'), ' '], describeEnd(entry), ' ',
+      h('span', { class: 'quiet' }, isCompleteHold ? describeRun(entry) : bdi(entry.owner))),
     entry.endedAt && ago(entry.endedAt));
 }
