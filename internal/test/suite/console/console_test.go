@@ -503,6 +503,7 @@ func TestActions(t *testing.T) {
 	p.do(click(".actions button"), chromedp.SendKeys("dialog [name=reason]", "new disks"+kb.Enter))
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("anonymous has recalled this lock: new disks")
+	p.waitForText("Recalled orders/42 from billing-1:4711")
 
 	const repaintOnChange = `new MutationObserver(([{ target }], observer) => {
 		observer.disconnect();
@@ -533,6 +534,7 @@ func TestActions(t *testing.T) {
 	p.do(chromedp.SendKeys("dialog [name=typed]", id+kb.Enter))
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("has ended: revoked by anonymous")
+	p.waitForText("Revoked lease " + id)
 }
 
 // TestClientCertificateSignsIn checks that a user with a client certificate need not sign in.
@@ -675,6 +677,10 @@ func TestKeyboardOnly(t *testing.T) {
 	p.waitFor("!document.querySelector('dialog')")
 	p.waitForText("force-released by anonymous")
 	p.waitFor("document.querySelector('.cards h3').textContent === 'billing-3:902'") // the next waiter
+	p.waitFor(`/^Broke the hold of billing-1:4711 \(token \d+\) on orders.42. It is now held by billing-3:902/.test(confirmation.textContent)`)
+	p.checkAccessibility("the confirmation")
+	p.press(kb.Escape)
+	p.waitForAll("#confirmation", "")
 	p.do(chromedp.Evaluate[chromedp.Void]("history.back()"))
 	p.waitFor("location.hash === '#/locks?search=orders%2F4' && document.querySelector('.filters input')?.value === 'orders/4'")
 }

@@ -32,7 +32,7 @@ func TestContentionDrillsDown(t *testing.T) {
 	p.waitForAll(names, "orders/eu/*")
 
 	p.do(click(".profile td.on a"))
-	p.waitForText("distlock lock history orders/eu/1 --since 1h")
+	p.waitForText("distlock lock history orders/eu/1 --since ")
 }
 
 // fakeProfile runs a script with a fake clock and a fake server, which sends the bodies in responses. tick lets time pass.
@@ -74,6 +74,18 @@ func TestContentionWithFakeServer(t *testing.T) {
 		{"older leader", "return tick(0, {status: 501})", "too old"},
 		{"older waits", "return tick(0, result({total: row('', {olderWaits: 3})}))", "3 older waits"},
 		{"counted holds", "return tick(0, result({total: row('', {countedHolds: 7})}))", "7 short holds"},
+		{"counted period", `return !/gap|too low|short hold/.test(await tick(0, result({rows: [row('a')], total: row('', {countedHolds: 7, tooLow: false}),
+			gaps: [{since, counted: 7}]}))) && !view.render().querySelector('.missing')`, "true"},
+		{"too low", "return tick(0, result({rows: [row('a')], total: row('', {tooLow: true})}))", "figures are too low"},
+		{"standbys", "return tick(0, result({total: row('', {standbys: 12})}))", "12 standbys"},
+		{"workload", "return tick(0, result({rows: [row('a', {holders: [{name: 'db-0', waited: '1s'}], workloads: [{name: 'audit-*', waited: '8.4s'}]})]}))", "audit-* 84%"},
+		{"main lock", "return tick(0, result({rows: [row('a/', {isPrefix: true, locks: [{name: 'a/1', waited: '1s'}]})]}))", "a/1 10%"},
+		{"minor lock", "return /Mostly on/.test(await tick(0, result({rows: [row('a/', {isPrefix: true, locks: [{name: 'a/1', waited: '0.9s'}]})]})))", "false"},
+		{"other rows", "return tick(0, result({rows: [...'abcdefg'].map(name => row(name)), total: row('', {waited: '70s'})}))", "Other rows waited 10s"},
+		{"worst moment", `const worst = {lock: 'a/1', since, until: '2026-01-01T00:00:02.0005Z'}, workloads = [{name: 'audit-*', waited: '9s'}];
+			await tick(0, result({rows: [row('a/', {isPrefix: true, worst, workloads}), row('a/1', {worst, workloads})]}));
+			const links = [...view.render().querySelectorAll('.profile a')].map(a => decodeURIComponent(a.hash)).slice(1);
+			return [links.length, ...new Set(links)]`, "3,#/lock/a/1?since=2026-01-01T00:00:00.000Z&until=2026-01-01T00:00:02.001Z&behind=audit-*"},
 		{"gap", "return tick(0, result({rows: [row('a')], gaps: [{since}]}))", "has a gap"},
 		{"refusals", "return tick(0, result({refusals: [{name: 'job', count: 9, since}]}))", "job (9 since"},
 		{"lock-delay", "return tick(0, result({rows: [row('a', {holders: [{name: 'web', waited: '1s'}], noHolder: '9s'})]}))", "no holder 90%"},

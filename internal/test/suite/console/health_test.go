@@ -139,3 +139,23 @@ func TestLargestClientsNearLimit(t *testing.T) {
 		"waiters: clients without an owner (99),watches: 10.0.0.7 (3)")
 	p.waitForAll(".remedy code", "distlock lease revoke --owner-prefix web-1:")
 }
+
+// TestOutageIsAnnouncedOnce visits every page while the server is down.
+func TestOutageIsAnnouncedOnce(t *testing.T) {
+	n := serve(t, "--data-dir", t.TempDir()).ready()
+	n.seedShop()
+	p := openPage(t, n, "#/overview")
+	p.pollFaster()
+	p.waitForText("Mostly behind")
+	n.kill()
+	p.waitForHealth("unreachable", "Reconnecting. Showing data from")
+	p.do(click(".contention .age button"))
+	p.waitForAll(heading, "Health is unknown")
+	const isQuiet = "document.querySelectorAll('#notice p').length === 1 && !/not responding|Unavailable|Failed/.test(document.querySelector('main').innerText)"
+	p.assertTrue(isQuiet)
+	for _, view := range []string{"#/locks?search=orders", "#/leases", "#/lease/1", "#/overview"} {
+		p.goTo(view)
+		p.waitForText("Not loaded yet")
+		p.assertTrue(isQuiet)
+	}
+}

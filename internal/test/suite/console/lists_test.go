@@ -108,3 +108,40 @@ func TestServerFiltersLargeLists(t *testing.T) {
 	p.goTo("#/locks")
 	p.waitFor("document.querySelector('.head [role=status]')?.textContent === '10,051 locks'")
 }
+
+// TestFiltersAppearOnRequest also checks that a filter in use is shown, and stays while the user empties it.
+func TestFiltersAppearOnRequest(t *testing.T) {
+	p := openPage(t, serve(t).ready(), "#/locks")
+	waitForFields := func(want string) {
+		t.Helper()
+		p.waitFor(fmt.Sprintf("[...document.querySelectorAll('.filters input')].map(e => e.name).join() === %q", want))
+	}
+	waitForFields("search")
+	p.tabTo("Filters")
+	p.press(kb.Enter)
+	waitForFields("search,prefix,owner,principal,waiting")
+	p.checkAccessibility("all filters")
+	p.press(kb.Enter)
+	waitForFields("search")
+	p.goTo("#/locks?owner=x")
+	waitForFields("search,owner")
+	p.press(kb.Tab, kb.Backspace)
+	p.waitFor("location.hash === '#/locks' && document.activeElement.name === 'owner'")
+}
+
+func TestHeaderOnPhone(t *testing.T) {
+	p := openPage(t, serve(t).ready(), "#/locks")
+	p.size(360, 800)
+	p.waitForHealth("cluster healthy", "")
+	p.assertTrue("(menu => menu.scrollWidth <= menu.clientWidth && menu.firstChild.offsetTop === menu.lastChild.offsetTop)(document.querySelector('.menu'))")
+	p.assertTrue("!document.querySelector('.me').checkVisibility()")
+}
+
+func TestReleasedLease(t *testing.T) {
+	n := serve(t).ready()
+	lease := n.call("leases/grant", object{"ttl": "1h"}, "")["leaseId"]
+	p := openPage(t, n, fmt.Sprintf("#/lease/%.0f", lease))
+	p.waitForText("TTL left")
+	n.call("leases/revoke", object{"leaseId": lease, "own": true}, "")
+	p.waitForText("This lease ended normally.")
+}

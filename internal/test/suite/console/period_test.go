@@ -1,7 +1,9 @@
 package console
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"testing"
 	"time"
 
@@ -43,4 +45,34 @@ func TestTimelinePeriod(t *testing.T) {
 
 	p.goTo("#/lock/job?since=nonsense&until=1")
 	p.waitForText("Holds and waits in the last 24 hours.")
+}
+
+// TestTimelineOfWorstMoment checks that the blamed hold is selected and has its own row, although twelve other hosts have longer bars.
+func TestTimelineOfWorstMoment(t *testing.T) {
+	const m = time.Minute
+	var entries []fakeEntry
+	for i := range 12 {
+		entries = append(entries, fakeEntry{fmt.Sprint("web-", i), 20 * m, 8 * m, 7 * m, nil})
+	}
+	entries = append(entries, fakeEntry{"audit-x7k2p:1", 0, 10 * m, 8 * m, nil})
+	f := serveFakeHistory(t, serve(t).ready(), entries, object{"since": fakeNow.Add(-10 * m), "until": fakeNow, "counted": 5})
+	at := func(ago time.Duration) string { return fakeNow.Add(-ago).UTC().Format(time.RFC3339) }
+	p := openPage(t, f.node, fmt.Sprintf("#/lock/job?since=%s&until=%s&behind=audit-*", at(10*m), at(8*m)))
+	p.waitForText("audit-x7k2p:1 held the lock for 2m, and 12 requests waited")
+	p.assertTrue("document.querySelector('.details').textContent.startsWith('audit-x7k2p:1')")
+	p.assertTrue("[...document.querySelectorAll('.owner')].some(e => e.textContent === 'audit-x7k2p')")
+	p.assertTrue("/too busy to list/.test(document.body.innerText) && !/gap/i.test(document.querySelector('.timeline').innerText)")
+	p.checkAccessibility("the worst moment")
+}
+
+// TestTimelineOfSlowHistory checks that a page that has ended early is not taken for a full one.
+func TestTimelineOfSlowHistory(t *testing.T) {
+	n := serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/locks/history": func(w http.ResponseWriter, r *http.Request) {
+		page := object{"entries": []object{}, "gaps": []object{}, "since": fakeNow, "nextPageToken": "next", "searchedTo": "job"}
+		if r.FormValue("pageToken") == "next" {
+			page = object{"entries": []object{fakeEntry{owner: "alice", granted: time.Minute}.json(1)}, "gaps": []object{}, "since": fakeNow}
+		}
+		json.NewEncoder(w).Encode(page)
+	}})
+	openPage(t, n, "#/lock/job").bars("^alice")
 }

@@ -60,3 +60,43 @@ func TestSearchAbortsSupersededRequest(t *testing.T) {
 	p.waitFor("slow.reason.name === 'AbortError'")
 	p.waitForText("the leader is too old to search its history")
 }
+
+// TestSearchFoldsByPrefix checks that neither live nor finished invoices bury a job, and that a folded row leads to its locks.
+func TestSearchFoldsByPrefix(t *testing.T) {
+	n := serve(t, "--data-dir", t.TempDir()).ready()
+	n.declineCards("invoices/", 120)
+	n.runJob("jobs/nightly-invoice", "cron", true)
+	for i := range 30 {
+		n.hold(fmt.Sprint("invoice-drafts/", i), "web")
+	}
+	p := openPage(t, n, "#/locks?search=invoice")
+	p.waitForAll(".list td.name a, .finished li > a", "invoice-drafts/* (30 locks),invoices/* (120 locks),jobs/nightly-invoice")
+	p.checkAccessibility("the folded results")
+	p.do(click("#search"))
+	p.press(kb.ArrowDown, kb.ArrowDown, kb.Enter)
+	p.waitFor("document.querySelector('[name=prefix]').value === 'invoices/' && document.querySelectorAll('.finished li').length === 50")
+	p.do(click(".finished p button"))
+	p.waitFor("document.querySelectorAll('.finished li').length === 100")
+}
+
+// TestSlowSearchShowsProgress gets many empty pages, as from a server whose history is not cached.
+func TestSlowSearchShowsProgress(t *testing.T) {
+	resume := make(chan struct{})
+	n := serve(t).ready().intercept(map[string]http.HandlerFunc{"/v1/locks/history": func(w http.ResponseWriter, r *http.Request) {
+		const page = `{"filter":"locks","since":"2025-01-01T00:00:00Z","gaps":[],%s}`
+		if token := r.FormValue("pageToken"); len(token) < 30 {
+			fmt.Fprintf(w, page, fmt.Sprintf(`"entries":[],"nextPageToken":"%sx","searchedTo":"orders/%d"`, token, len(token)))
+			return
+		}
+		select {
+		case <-resume:
+			fmt.Fprintf(w, page, `"entries":[{"name":"zone/invoice","owner":"cron"}]`)
+		case <-r.Context().Done():
+		}
+	}})
+	p := openPage(t, n, "#/locks?search=invoice")
+	p.waitForText("Searching the history… at orders/29")
+	p.assertTrue("!document.querySelector('#notice p')")
+	close(resume)
+	p.waitForAll(".finished li > a", "zone/invoice")
+}
