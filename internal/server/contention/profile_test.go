@@ -181,11 +181,11 @@ func TestFloodMakesFiguresTooLowOnlyIfItWaits(t *testing.T) {
 	withRig(t, func(r *rig) {
 		for _, flood := range []struct {
 			locks, waiters, rounds int
-			wantRow, wantTotal     bool
+			wantOwn, wantOthers    bool // whether the flood's figures are too low, and those of another prefix
 		}{
 			{locks: 1, rounds: 21_000},
-			{locks: 1, waiters: 1, rounds: 10_500, wantRow: true, wantTotal: true},
-			{locks: 2000, waiters: 1, rounds: 2000, wantTotal: true}, // counted without their names
+			{locks: 1, waiters: 1, rounds: 10_500, wantOwn: true},
+			{locks: 2000, waiters: 1, rounds: 2000, wantOwn: true, wantOthers: true}, // some are counted without their names
 		} {
 			request := everything()
 			request.Since = now()
@@ -199,8 +199,12 @@ func TestFloodMakesFiguresTooLowOnlyIfItWaits(t *testing.T) {
 			if orders := p.Rows[0]; orders.TooLow || orders.Waited != 0.375 || orders.Holders[0] != (Share{"slow", 0.375}) {
 				r.Errorf("beside %+v, first row = %+v, want exactly 0.375 s behind slow", flood, orders)
 			}
-			if p.Rows[1].TooLow != flood.wantRow || p.Total.TooLow != flood.wantTotal {
+			if p.Rows[1].TooLow != flood.wantOwn || p.Total.TooLow != flood.wantOwn {
 				r.Errorf("beside %+v, too low = %v in its row and %v in the total", flood, p.Rows[1].TooLow, p.Total.TooLow)
+			}
+			request.Prefix = "orders/"
+			if got := r.profile(request).Total.TooLow; got != flood.wantOthers {
+				r.Errorf("beside %+v, too low = %v under orders/", flood, got)
 			}
 		}
 	})

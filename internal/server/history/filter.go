@@ -23,14 +23,20 @@ const maxLatest = 10_000
 // runFilter sets a page's entries, and moves its start to the time from which they are complete.
 func (s *search) runFilter(page *Page) error {
 	matcher := newNameMatcher(s.Contains)
-	err := s.scanSelected(s.txn.failures, nil, s.after, 0, func(key, value []byte) (more bool, _ error) {
+	err := s.scanFailures(func(key, value []byte) (more bool, _ error) {
 		f, err := decodeFailure(key, value)
-		if err != nil || f.End < s.Since || !matcher.matches(f.Name) {
-			return true, err
+		if err != nil {
+			return false, err
 		}
-		page.More = len(page.Entries) == s.Limit
-		if !page.More {
+		if f.End >= s.Since && matcher.matches(f.Name) {
+			if len(page.Entries) == s.Limit {
+				page.More = true
+				return false, nil
+			}
 			page.Entries = append(page.Entries, &f.Entry)
+		}
+		if s.budget.step() {
+			page.More, page.SearchedTo, page.stoppedAfter = true, f.Name, afterLock(f.Name)
 		}
 		return !page.More, nil
 	})
@@ -39,6 +45,35 @@ func (s *search) runFilter(page *Page) error {
 		return err
 	}
 	return s.addLatest(page)
+}
+
+// scanFailures is like scan, but visits only the selected locks that the caller may read, and seeks past the others.
+func (s *search) scanFailures(fn func(key, value []byte) (bool, error)) (err error) {
+	for next := max(string(s.after), string(s.prefix)); err == nil; {
+		start := next
+		err = scan(s.txn.failures, []byte(start), func(key, value []byte) (more bool, _ error) {
+			if !bytes.HasPrefix(key, s.prefix) {
+				return false, nil
+			}
+			name := string(splitKey(key))
+			if s.NextReadable != nil {
+				if readable, ok := s.NextReadable(name); readable != name {
+					if ok {
+						next = max(readable, name+"\x01")
+					}
+					return false, nil
+				}
+			}
+			if s.Name != "" && s.Name != name { // the earliest builds allowed zero bytes in names
+				return true, nil
+			}
+			return fn(key, value)
+		})
+		if next == start {
+			break
+		}
+	}
+	return err
 }
 
 // addLatest adds a lock's last hold and its last success to a page.
@@ -54,10 +89,12 @@ func (s *search) addLatest(page *Page) error {
 			page.Entries = append(page.Entries, e)
 		}
 		hasHold = hasHold || isWanted
-		if examined++; examined == maxLatest {
+		examined++
+		isCut := examined == maxLatest || (hasHold && s.budget.step())
+		if isCut {
 			page.Since = max(page.Since, e.End)
 		}
-		return !succeeded && examined < maxLatest
+		return !succeeded && !isCut
 	})
 	slices.SortFunc(page.Entries, func(a, b *Entry) int { return bytes.Compare(a.position(), b.position()) })
 	return err
