@@ -17,8 +17,8 @@ import (
 // pageToken matches the fields that the client omits, because it fetches all pages.
 var pageToken = regexp.MustCompile(`"(nextPage|continue)Token":"[^"]*",`)
 
-// repeatedFilter matches the fields that the client only checks against its request.
-var repeatedFilter = regexp.MustCompile(`,"(filter|contains)":"[^"]*"`)
+// repeatedFilter matches the fields that the client only checks against its request, and a page's progress.
+var repeatedFilter = regexp.MustCompile(`,"(filter|contains|searchedTo)":"[^"]*"`)
 
 // TestJSONMatchesGateway checks that the client's types marshal to the same JSON as the HTTP
 // gateway produces for the corresponding messages, whichever fields are set.

@@ -31,16 +31,15 @@ func (r *rig) recall(name string) {
 	r.apply(&machine.Recall{Caller: operator, Name: name, Within: machine.Duration(time.Hour), By: "ann", Reason: "deploy"})
 }
 
-// TestPageCostIsIndependentOfTheQueue counts the keys that a query visits.
+// TestPageCostIsIndependentOfTheQueue counts the steps of a query through its pages, which a slow server ends after stepsPerCheck.
 func TestPageCostIsIndependentOfTheQueue(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		const waiters = 2000
 		r.enqueue("a", waiters)
 		for _, q := range []Query{{Name: "a"}, {Prefix: "a"}} {
-			visited := 0
-			q.Limit, q.NextReadable = 100, func(from string) (string, bool) { visited++; return from, true }
-			if got := len(r.query(q).Entries); got != waiters || visited > 2*waiters {
-				r.Errorf("got %d entries from %d keys, want %d from at most twice as many", got, visited, waiters)
+			page, pages := r.querySlowly(q)
+			if got, steps := len(page.Entries), pages*stepsPerCheck; got != waiters || steps < waiters || steps > 2*waiters {
+				r.Errorf("got %d entries in %d steps, want %d in up to twice as many", got, steps, waiters)
 			}
 		}
 	})

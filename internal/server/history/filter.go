@@ -35,7 +35,7 @@ func (s *search) runFilter(page *Page) error {
 			}
 			page.Entries = append(page.Entries, &f.Entry)
 		}
-		if s.budget.step() {
+		if s.timeLimit.step() {
 			page.More, page.SearchedTo, page.stoppedAfter = true, f.Name, afterLock(f.Name)
 		}
 		return !page.More, nil
@@ -90,7 +90,7 @@ func (s *search) addLatest(page *Page) error {
 		}
 		hasHold = hasHold || isWanted
 		examined++
-		isCut := examined == maxLatest || (hasHold && s.budget.step())
+		isCut := examined == maxLatest || (hasHold && s.timeLimit.step())
 		if isCut {
 			page.Since = max(page.Since, e.End)
 		}

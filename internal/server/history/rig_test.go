@@ -1,6 +1,7 @@
 package history
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"os"
@@ -154,6 +155,21 @@ func (r *rig) churn(n int, pause time.Duration, name func(i int) string) {
 // query returns all pages.
 func (r *rig) query(q Query) Page {
 	r.Helper()
+	page, _ := r.queryPages(r.Context(), q)
+	return page
+}
+
+// querySlowly is like query, but has no time for any page. It also returns the number of pages.
+func (r *rig) querySlowly(q Query) (Page, int) {
+	r.Helper()
+	r.query(Query{Name: "none"}) // waits for the recorder, because the deadline would pass meanwhile
+	ctx, cancel := context.WithTimeout(r.Context(), time.Nanosecond)
+	defer cancel()
+	return r.queryPages(ctx, q)
+}
+
+func (r *rig) queryPages(ctx context.Context, q Query) (Page, int) {
+	r.Helper()
 	if q.Until == 0 {
 		q.Until = forever
 	}
@@ -161,16 +177,19 @@ func (r *rig) query(q Query) Page {
 		q.Limit = 1000
 	}
 	var entries []*Entry
-	for {
-		page, err := r.Query(r.Context(), q)
+	for pages := 1; ; pages++ {
+		page, err := r.Query(ctx, q)
 		if err != nil {
 			r.Fatal(err)
 		}
 		if entries = append(entries, page.Entries...); !page.More {
 			page.Entries = entries
-			return page
+			return page, pages
 		}
-		q.Continue(page.Token(len(page.Entries)))
+		before := q.after
+		if !q.Continue(page.Token(len(page.Entries))) || bytes.Equal(before, q.after) {
+			r.Fatalf("page %d does not advance beyond %q", pages, before)
+		}
 	}
 }
 

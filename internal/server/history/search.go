@@ -3,10 +3,10 @@ package history
 // search is a query within one transaction.
 type search struct {
 	Query
-	txn    *txn
-	prefix []byte // of the keys
-	behind bool   // the file is out of date, so open entries may have ended
-	budget *budget
+	txn       *txn
+	prefix    []byte // of the keys
+	behind    bool   // the file is out of date, so open entries may have ended
+	timeLimit *timeLimit
 }
 
 func (s *search) overlaps(start, end int64) bool {

@@ -730,7 +730,7 @@ class HistoryRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., prefix: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., contains: _Optional[str] = ...) -> None: ...
 
 class HistoryResponse(_message.Message):
-    __slots__ = ["closed_periods", "contains", "entries", "filter", "gaps", "next_page_token", "node_id", "shortened", "since"]
+    __slots__ = ["closed_periods", "contains", "entries", "filter", "gaps", "next_page_token", "node_id", "searched_to", "shortened", "since"]
     CLOSED_PERIODS_FIELD_NUMBER: _ClassVar[int]
     CONTAINS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
@@ -738,6 +738,7 @@ class HistoryResponse(_message.Message):
     GAPS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_TO_FIELD_NUMBER: _ClassVar[int]
     SHORTENED_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     closed_periods: _containers.RepeatedCompositeFieldContainer[HistoryClosedPeriod]
@@ -747,9 +748,10 @@ class HistoryResponse(_message.Message):
     gaps: _containers.RepeatedCompositeFieldContainer[HistoryGap]
     next_page_token: str
     node_id: str
+    searched_to: str
     shortened: bool
     since: _timestamp_pb2.Timestamp
-    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., shortened: bool = ..., contains: _Optional[str] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[HistoryEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., node_id: _Optional[str] = ..., closed_periods: _Optional[_Iterable[_Union[HistoryClosedPeriod, _Mapping]]] = ..., filter: _Optional[_Union[HistoryFilter, str]] = ..., shortened: bool = ..., contains: _Optional[str] = ..., searched_to: _Optional[str] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ["bytes", "gaps", "recording", "shortened", "since"]
