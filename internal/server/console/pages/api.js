@@ -23,9 +23,9 @@ export const signedIn = () => token !== '';
 
 /** An error response from the API, or a connection failure. */
 export class Failure extends Error {
-  constructor({ message, reason = '', metadata = {} }, status = 0) {
+  constructor({ message, reason = '', metadata = {}, problem = {} }, status = 0) {
     super(message);
-    Object.assign(this, { reason, metadata });
+    Object.assign(this, { reason, metadata, problem });
     this.status = status;
   }
   /** Whether signing in as another principal may help. */

@@ -68,7 +68,7 @@ export function verdictOf({ status, failure }) {
   if (failure) {
     const advice = status?.members.length > 1 ? ' Open the console of another member.' : '';
     const server = status ? `Member ${status.nodeId}, which serves this console,` : 'The server';
-    return { kind: 'lost', label: 'unreachable', problems: [`${server} is unreachable.${advice}`], isOutage: true };
+    return { kind: 'lost', label: 'unreachable', problems: [`${server} is unreachable: ${failure.message}.${advice}`], isOutage: true };
   }
   if (!status) return { kind: 'free', label: 'checking', problems: [] };
   if (!status.leader) return { kind: 'lost', label: 'no leader', problems: noLeader(status), isOutage: true };

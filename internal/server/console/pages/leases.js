@@ -119,10 +119,10 @@ export function lease(app, { id }) {
 
 /** Says why there is no lease to show. Most leases end, so that is no failure. @type {(failure: import('./api.js').Failure) => Node} */
 function missingLease(failure) {
-  const { reason, message, metadata: { cause } = {} } = failure;
+  const { reason, message, problem } = failure;
   if (reason === 'LEASE_NOT_FOUND') return emptyState('No such lease', 'It ended too long ago, or it never existed.');
   if (reason !== 'LEASE_ENDED') return failedState(failure);
-  return cause === 'released' ? emptyState('Released', 'This lease ended normally.') : emptyState('Ended', message);
+  return problem.cause === 'released' ? emptyState('Released', 'This lease ended normally.') : emptyState('Ended', message);
 }
 
 function revokeAction(app, lease, names) {

@@ -600,7 +600,7 @@ func TestServedUnderSubpath(t *testing.T) {
 	p := openPage(t, &node{t: t, http: with.Listener.Addr().String() + "/locks"}, "#/locks")
 	for _, view := range []string{"#/overview", "#/locks", "#/locks?prefix=x", "#/elections", "#/leases"} {
 		p.goTo(view)
-		p.waitFor("document.querySelector('.nothing')?.innerText.includes('the server returned HTTP 502') && " +
+		p.waitFor("document.querySelector('.nothing') && document.body.innerText.split('the server returned HTTP 502').length === 2 && " +
 			"!document.querySelector('.head [role=status]')?.textContent")
 	}
 	p.goTo("#/locks")

@@ -140,9 +140,14 @@ func TestHeaderOnPhone(t *testing.T) {
 
 func TestReleasedLease(t *testing.T) {
 	n := serve(t).ready()
-	lease := n.call("leases/grant", object{"ttl": "1h"}, "")["leaseId"]
-	p := openPage(t, n, fmt.Sprintf("#/lease/%.0f", lease))
+	hold := n.call("locks/acquire", object{"names": []string{"a"}, "ttl": "1h"}, "")["hold"].(object)
+	p := openPage(t, n, fmt.Sprintf("#/lease/%.0f", hold["leaseId"]))
 	p.waitForText("TTL left")
-	n.call("leases/revoke", object{"leaseId": lease, "own": true}, "")
+	n.call("locks/release", object{"name": "a", "token": hold["token"]}, "")
 	p.waitForText("This lease ended normally.")
+
+	lease := n.call("leases/grant", object{"ttl": "1h"}, "")["leaseId"]
+	n.call("leases/revoke", object{"leaseId": lease, "own": true}, "")
+	p.goTo(fmt.Sprintf("#/lease/%.0f", lease))
+	p.waitFor("document.querySelector('.nothing')?.innerText.startsWith('Ended')")
 }
