@@ -69,7 +69,7 @@ func BenchmarkQuery(b *testing.B) {
 					if entries += len(page.Entries); !page.More {
 						break
 					}
-					q.Continue(page.Token(q.Limit))
+					q.Continue(page.Token(len(page.Entries)))
 				}
 			}
 			b.ReportMetric(float64(entries), "entries")
@@ -90,9 +90,17 @@ func BenchmarkSearch(b *testing.B) {
 		b.Run(c.name, func(b *testing.B) {
 			h := historyWithHolds(b, c.lock)
 			for b.Loop() {
-				page, err := h.Query(b.Context(), Query{Contains: "S/00000-0", Filter: Locks, Until: forever, Limit: 100})
-				if err != nil || len(page.Entries) != 1 {
-					b.Fatalf("search = %d entries, %v, want 1", len(page.Entries), err)
+				q, found := Query{Contains: "S/00000-0", Filter: Locks, Until: forever, Limit: 100}, 0
+				for more := true; more; {
+					page, err := h.Query(b.Context(), q)
+					if err != nil {
+						b.Fatal(err)
+					}
+					found += len(page.Entries)
+					more = page.More && q.Continue(page.Token(len(page.Entries)))
+				}
+				if found != 1 {
+					b.Fatalf("search = %d entries, want 1", found)
 				}
 			}
 		})

@@ -78,7 +78,8 @@ func TestContentionWithFakeServer(t *testing.T) {
 			gaps: [{since, counted: 7}]}))) && !view.render().querySelector('.missing')`, "true"},
 		{"too low", "return tick(0, result({rows: [row('a')], total: row('', {tooLow: true})}))", "figures are too low"},
 		{"standbys", "return tick(0, result({total: row('', {standbys: 12})}))", "12 standbys"},
-		{"workload", "return tick(0, result({rows: [row('a', {holders: [{name: 'db-0', waited: '1s'}], workloads: [{name: 'audit-*', waited: '8.4s'}]})]}))", "audit-* 84%"},
+		{"workload", "return tick(0, result({rows: [row('a', {holders: [{name: 'db-0', waited: '1s'}], " +
+			"workloads: [{name: 'audit-*', waited: '8.4s'}]})]}))", "audit-* 84%"},
 		{"main lock", "return tick(0, result({rows: [row('a/', {isPrefix: true, locks: [{name: 'a/1', waited: '1s'}]})]}))", "a/1 10%"},
 		{"minor lock", "return /Mostly on/.test(await tick(0, result({rows: [row('a/', {isPrefix: true, locks: [{name: 'a/1', waited: '0.9s'}]})]})))", "false"},
 		{"other rows", "return tick(0, result({rows: [...'abcdefg'].map(name => row(name)), total: row('', {waited: '70s'})}))", "Other rows waited 10s"},

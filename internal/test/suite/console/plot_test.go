@@ -16,7 +16,9 @@ func openPlot(t *testing.T) *page {
 	n := serve(t).ready()
 	n.hold("ledger", "audit")
 	start := time.Date(2025, 3, 12, 9, 0, 0, 0, time.UTC)
-	row := object{"name": "ledger", "waited": "3m", "waits": 2, "holds": 3, "holders": []object{}, "locks": []object{}, "waitedByStep": []string{"0s", "2m", "1m", "0s"}}
+	row := object{
+		"name": "ledger", "waited": "3m", "waits": 2, "holds": 3, "holders": []object{}, "locks": []object{}, "waitedByStep": []string{"0s", "2m", "1m", "0s"},
+	}
 	profile := object{"rows": []object{row}, "total": row, "since": start, "until": start.Add(4 * time.Minute), "gaps": []object{}, "refusals": []object{}}
 	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
 		"/v1/locks/contention": func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(profile) },
