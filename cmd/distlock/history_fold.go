@@ -3,9 +3,9 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/distlock/distlock/client"
-	"github.com/distlock/distlock/internal/cli/output"
 	"github.com/distlock/distlock/internal/fold"
 )
 
@@ -35,12 +35,16 @@ func foldEntries(entries []client.HistoryEntry, prefix string) (kept []client.Hi
 	return slices.DeleteFunc(slices.Clone(entries), func(e client.HistoryEntry) bool { return isHidden[e.Name] }), folded
 }
 
-// name returns what a table shows for a lock.
-func (f foldedRows) name(lock string) string {
-	if row, isFolded := f[lock]; isFolded {
-		return fmt.Sprintf("%s* (%s)", row.Prefix, output.Pluralize(len(row.Locks), "lock"))
+// name returns what a table shows for a lock. cutAt is the first lock that the list omits, or "".
+func (f foldedRows) name(lock, cutAt string) string {
+	row, isFolded := f[lock]
+	switch {
+	case !isFolded:
+		return lock
+	case cutAt != "" && strings.HasPrefix(cutAt, row.Prefix):
+		return fmt.Sprintf("%s* (over %d locks)", row.Prefix, len(row.Locks))
 	}
-	return lock
+	return fmt.Sprintf("%s* (%d locks)", row.Prefix, len(row.Locks))
 }
 
 // legend returns the line that explains folded rows, if there are any.
@@ -74,6 +78,7 @@ func (t *foldingTable) finish(summary historyResult) error {
 	for _, e := range t.ended {
 		t.pending = append(t.pending, historyRow{HistoryEntry: e})
 	}
+	t.view.cutAt = summary.NextName
 	t.historyTable.view = t.view
 	return t.historyTable.finish(summary)
 }
