@@ -32,11 +32,8 @@ func (m charges) add(name string, c charge) {
 	m[name] = sum
 }
 
-// trim enforces maxOwners, and passes the names that it drops to dropped.
+// trim drops the half of the names with the least waiting, and passes them to dropped.
 func (m charges) trim(dropped func(name string, c charge)) {
-	if len(m) <= maxOwners {
-		return
-	}
 	waited := make([]float64, 0, len(m))
 	for _, c := range m {
 		waited = append(waited, c.waited)
@@ -77,12 +74,16 @@ func (o *owners) add(owner string, c charge) {
 		return
 	}
 	o.byName.add(owner, c)
-	o.byName.trim(func(name string, c charge) { o.addDropped(workloadOf(name), c) })
+	if len(o.byName) > maxOwners {
+		o.byName.trim(func(name string, c charge) { o.addDropped(workloadOf(name), c) })
+	}
 }
 
 func (o *owners) addDropped(workload string, c charge) {
 	if isWorkload(workload) {
 		o.dropped.add(workload, c)
+	}
+	if len(o.dropped) > maxOwners {
 		o.dropped.trim(func(string, charge) {})
 	}
 }
@@ -124,7 +125,10 @@ func (o *owners) byWorkload(first Share) charges {
 
 // withoutProcessID returns "host" for "host:4711", which is the form of the clients' default owner.
 func withoutProcessID(owner string) string {
-	rest := strings.TrimRight(owner, digits)
+	rest := owner
+	for rest != "" && isDigit(rest[len(rest)-1]) {
+		rest = rest[:len(rest)-1]
+	}
 	host, hasColon := strings.CutSuffix(rest, ":")
 	if hasColon && host != "" && rest != owner {
 		return host
@@ -132,7 +136,7 @@ func withoutProcessID(owner string) string {
 	return owner
 }
 
-const digits = "0123456789"
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
 // workloadOf returns "audit-*" for "audit-29123456-x2k9p" and for "audit-3.example.com".
 // It returns an owner without a generated suffix unchanged.
@@ -157,11 +161,16 @@ func isWorkload(name string) bool { return strings.HasSuffix(name, "-*") }
 // isGenerated reports whether a part of a name is a number, a hash or a random suffix. Kubernetes
 // leaves the vowels out of those. A short part such as "v2" or "k8s" is a word.
 func isGenerated(part string) bool {
-	if strings.Trim(part, digits) == "" {
-		return part != ""
+	digits, consonants := 0, 0
+	for _, c := range []byte(part) {
+		if isDigit(c) {
+			digits++
+		} else if strings.IndexByte("bcdfghjklmnpqrstvwxz", c) >= 0 {
+			consonants++
+		}
 	}
-	if strings.ContainsAny(part, digits) {
-		return len(part) >= 4
+	if digits > 0 {
+		return digits == len(part) || len(part) >= 4
 	}
-	return len(part) >= 5 && strings.Trim(part, "bcdfghjklmnpqrstvwxz") == ""
+	return len(part) >= 5 && consonants == len(part)
 }
