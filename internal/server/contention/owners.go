@@ -1,64 +1,6 @@
 package contention
 
-import (
-	"maps"
-	"slices"
-	"strings"
-)
-
-// maxOwners limits the names in a charges map. Beyond it, the half with the least waiting is
-// dropped, so a share can be slightly too low.
-const maxOwners = 4096
-
-// charge is the waiting that is charged to an owner or a workload.
-type charge struct {
-	waited float64
-	worst  Moment // the single hold that caused the most waiting
-}
-
-func (c *charge) add(other charge) {
-	c.waited += other.waited
-	if other.worst.isWorseThan(c.worst) {
-		c.worst = other.worst
-	}
-}
-
-// charges maps owners or workloads to their charges.
-type charges map[string]charge
-
-func (m charges) add(name string, c charge) {
-	sum := m[name]
-	sum.add(c)
-	m[name] = sum
-}
-
-// trim drops the half of the names with the least waiting, and passes them to dropped.
-func (m charges) trim(dropped func(name string, c charge)) {
-	waited := make([]float64, 0, len(m))
-	for _, c := range m {
-		waited = append(waited, c.waited)
-	}
-	slices.Sort(waited)
-	median := waited[len(m)/2]
-	ties := len(m)/2 - slices.Index(waited, median) // how many names with the median to drop
-	for name, c := range m {
-		if c.waited == median && ties > 0 {
-			ties--
-		} else if c.waited >= median {
-			continue
-		}
-		dropped(name, c)
-		delete(m, name)
-	}
-}
-
-// largest returns the first maxShares shares.
-func (m charges) largest() (shares []Share) {
-	for name, c := range m {
-		shares = addShare(shares, Share{name, c.waited})
-	}
-	return shares
-}
+import "strings"
 
 // owners sums the waiting behind each owner.
 type owners struct {
@@ -67,60 +9,73 @@ type owners struct {
 	dropped charges
 }
 
-func (o *owners) reset() { o.byName, o.dropped = emptied(o.byName), emptied(o.dropped) }
+func (o *owners) reset() {
+	o.byName.reset()
+	o.dropped.reset()
+}
 
-func (o *owners) add(owner string, c charge) {
-	if c.waited <= 0 {
+func (o *owners) add(c charge) {
+	if c.Waited <= 0 {
 		return
 	}
-	o.byName.add(owner, c)
-	if len(o.byName) > maxOwners {
-		o.byName.trim(func(name string, c charge) { o.addDropped(workloadOf(name), c) })
+	o.byName.add(c)
+	if len(o.byName.list) > maxOwners {
+		o.byName.trim(func(c charge) {
+			c.Name = workloadOf(c.Name)
+			o.addDropped(c)
+		})
 	}
 }
 
-func (o *owners) addDropped(workload string, c charge) {
-	if isWorkload(workload) {
-		o.dropped.add(workload, c)
+func (o *owners) addDropped(c charge) {
+	if isWorkload(c.Name) {
+		o.dropped.add(c)
 	}
-	if len(o.dropped) > maxOwners {
-		o.dropped.trim(func(string, charge) {})
+	if len(o.dropped.list) > maxOwners {
+		o.dropped.trim(func(charge) {})
 	}
 }
 
 func (o *owners) addAll(other *owners) {
-	for owner, c := range other.byName {
-		o.add(owner, c)
+	for _, c := range other.byName.list {
+		o.add(c)
 	}
-	for workload, c := range other.dropped {
-		o.addDropped(workload, c)
+	for _, c := range other.dropped.list {
+		o.addDropped(c)
 	}
 }
 
 // byWorkload sums the owners of each workload. A workload with a single owner has that owner's name.
 // The owners of the first holder's workload stay separate if that holder stands out among them.
-func (o *owners) byWorkload(first Share) charges {
-	sums, rival, firstWorkload := maps.Clone(o.dropped), 0.0, workloadOf(first.Name)
-	for owner, c := range o.byName {
-		workload := workloadOf(owner)
-		sums.add(workload, c)
-		if workload == firstWorkload && owner != first.Name {
-			rival = max(rival, c.waited)
+func (o *owners) byWorkload(first Share) (result charges) {
+	var sums charges
+	for _, c := range o.dropped.list {
+		sums.add(c)
+	}
+	rival, firstWorkload := 0.0, workloadOf(first.Name)
+	for _, c := range o.byName.list {
+		workload := workloadOf(c.Name)
+		if workload == firstWorkload && c.Name != first.Name {
+			rival = max(rival, c.Waited)
 		}
+		sums.add(charge{Share{workload, c.Waited}, c.worst})
 	}
-	standsOut := first.Waited >= 2*rival && first.Waited >= sums[firstWorkload].waited/4
-	if standsOut {
-		delete(sums, firstWorkload)
-	}
-	for owner, c := range o.byName {
-		workload := workloadOf(owner)
-		isSeparate, isOnlyOwner := standsOut && workload == firstWorkload, sums[workload].waited == c.waited
+	standsOut := first.Waited >= 2*rival && first.Waited >= sums.find(firstWorkload).Waited/4
+	isReplaced := make(map[string]bool)
+	for _, c := range o.byName.list {
+		workload := workloadOf(c.Name)
+		isSeparate, isOnlyOwner := standsOut && workload == firstWorkload, sums.find(workload).Waited == c.Waited
 		if isSeparate || isOnlyOwner {
-			delete(sums, workload)
-			sums[owner] = c
+			isReplaced[workload] = true
+			result.add(c)
 		}
 	}
-	return sums
+	for _, c := range sums.list {
+		if !isReplaced[c.Name] {
+			result.add(c)
+		}
+	}
+	return result
 }
 
 // withoutProcessID returns "host" for "host:4711", which is the form of the clients' default owner.

@@ -10,13 +10,13 @@ func TestManyOwnersDoNotHideTheLargest(t *testing.T) {
 	lock.reset("lock", false)
 	row.reset("", true)
 	for _, owner := range numbered("request-%d", 3*maxOwners) {
-		lock.owners.add(owner, charge{waited: 1})
-		lock.owners.add("frequent", charge{waited: 0.25})
+		lock.owners.add(charge{Share: Share{owner, 1}})
+		lock.owners.add(charge{Share: Share{"frequent", 0.25}})
 	}
 	row.owners.addAll(&lock.owners)
 	got := row.result()
-	if want := (Share{"frequent", 0.75 * maxOwners}); got.Holders[0] != want || len(lock.owners.byName) > maxOwners {
-		t.Errorf("first of %d owners = %v, want %v", len(lock.owners.byName), got.Holders[0], want)
+	if want := (Share{"frequent", 0.75 * maxOwners}); got.Holders[0] != want || len(lock.owners.byName.list) > maxOwners {
+		t.Errorf("first of %d owners = %v, want %v", len(lock.owners.byName.list), got.Holders[0], want)
 	}
 	if want := (Share{"request-*", 3 * maxOwners}); got.Workloads[0] != want {
 		t.Errorf("first workload = %v, want %v", got.Workloads[0], want)
@@ -35,7 +35,7 @@ func TestWorkloadsSumOwnersUnlessOneStandsOut(t *testing.T) {
 		var row tally
 		row.reset("lock", false)
 		for owner, seconds := range waited {
-			row.owners.add(owner, charge{waited: seconds})
+			row.owners.add(charge{Share: Share{owner, seconds}})
 		}
 		if got := fmt.Sprint(row.result().Workloads); got != want {
 			t.Errorf("workloads of %v = %s, want %s", waited, got, want)
