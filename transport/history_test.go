@@ -113,3 +113,10 @@ func TestUnreadHistoryIsLimited(t *testing.T) {
 		})
 	})
 }
+
+func TestHistoryResponseShowsProgress(t *testing.T) {
+	got := historyResponse(history.Page{Entries: []*history.Entry{{Name: "a"}}, More: true, SearchedTo: "b"}, "n1")
+	if got.GetSearchedTo() != "b" || got.GetNextPageToken() == "" {
+		t.Errorf("response to a page that ended early = %v, want searched_to b and a token", got)
+	}
+}
