@@ -319,15 +319,16 @@ func TestRenewalSkipsRestartedMember(t *testing.T) {
 		leader := h.members[0].address
 		c, dials := countDials(t, leader, h.members[1].address, h.members[2].address)
 		lock := acquire(t, c, "a", client.TTL(12*time.Second))
+		granted, firstDeadline := time.Now(), lock.Deadline()
 		time.Sleep(8500 * time.Millisecond)
 		h.members[0].stop()
-		before := lock.Deadline()
+		stopped := time.Since(granted) // stopping takes time too
 		time.Sleep(3600 * time.Millisecond)
-		gained := lock.Deadline().Sub(before)
-		wasEarly := gained >= time.Second/2 && gained <= 1500*time.Millisecond // the end of the stream brought it forward
-		wasOnTime := gained >= 3*time.Second && gained <= 4*time.Second
+		renewed := lock.Deadline().Sub(firstDeadline)
+		wasEarly := renewed >= stopped && renewed <= stopped+time.Second // the end of the stream brought it forward
+		wasOnTime := renewed >= 11*time.Second && renewed <= 12*time.Second
 		if !wasEarly && !wasOnTime {
-			t.Errorf("the deadline moved by %v, want one renewal without a pause", gained)
+			t.Errorf("the member stopped after %v and the last renewal was sent after %v, want one renewal without a pause", stopped, renewed)
 		}
 		if n := dials.of(leader); n > 2 { // the second is for a new standby
 			t.Errorf("%d dials to the stopped member, want at most 2", n)
