@@ -10,6 +10,8 @@ import (
 
 	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/enclosing"
+	"github.com/distlock/distlock/internal/userfile"
+	"github.com/distlock/distlock/proto/reason"
 )
 
 // NewFromEnv is like New, but reads the same variables as the command line:
@@ -19,6 +21,7 @@ import (
 //	DISTLOCK_TLS_CA                      see TLSFiles
 //	DISTLOCK_TLS_CERT, DISTLOCK_TLS_KEY  see TLSFiles
 //	DISTLOCK_TOKEN_FILE                  see WithTokenFile
+//	DISTLOCK_BEARER_TOKEN                see WithBearerToken; not together with DISTLOCK_TOKEN_FILE
 //	DISTLOCK_TIMEOUT                     see WithCallTimeout; a duration or a number of seconds
 //
 // Under `distlock run`, it also reads DISTLOCK_HELD, and names the run's holds in the "distlock.enclosing"
@@ -84,15 +87,41 @@ func credentialsFromEnv() (Option, error) {
 		return nil, invalid("tls_cert", "DISTLOCK_TLS_CERT and DISTLOCK_TLS_KEY must be set together")
 	}
 	useTLS = useTLS || files != TLSFiles{}
-	token := os.Getenv("DISTLOCK_TOKEN_FILE")
 	return func(c *Client) {
 		if useTLS && c.conns.tls == nil && c.conns.tlsFiles == nil {
 			WithTLSFiles(files)(c)
 		}
-		if token != "" && c.conns.token == nil {
-			WithTokenFile(token)(c)
+		if c.conns.token == nil {
+			c.conns.tokenErr = setTokenFromEnv(c)
 		}
 	}, nil
+}
+
+// notOneToken ends the error about an invalid token, which must not repeat the token.
+const notOneToken = "must be exactly one token and nothing else"
+
+func setTokenFromEnv(c *Client) error {
+	file, token := os.Getenv("DISTLOCK_TOKEN_FILE"), os.Getenv("DISTLOCK_BEARER_TOKEN")
+	switch {
+	case file != "" && token != "":
+		return invalid("DISTLOCK_BEARER_TOKEN", "DISTLOCK_BEARER_TOKEN and DISTLOCK_TOKEN_FILE are both set; unset one")
+	case file != "":
+		WithTokenFile(file)(c)
+	case userfile.IsOneToken(strings.TrimSpace(token)):
+		WithBearerToken(token)(c)
+	case token != "":
+		return invalid("DISTLOCK_BEARER_TOKEN", "DISTLOCK_BEARER_TOKEN "+notOneToken)
+	}
+	return nil
+}
+
+// misplacedTokenAdvice returns a suffix for the message of a server's error. It is "" unless the call
+// lacked credentials while the fencing token's variable holds a bearer token.
+func misplacedTokenAdvice(metadata map[string]string) string {
+	if metadata[reason.AnonymousKey] != "true" || !userfile.HasToken(os.Getenv("DISTLOCK_TOKEN")) {
+		return ""
+	}
+	return "; DISTLOCK_TOKEN is for the fencing token, so rename that variable to DISTLOCK_BEARER_TOKEN"
 }
 
 func invalidVariable(name, problem string) error {

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"strings"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distlock/distlock/internal/tlsfiles"
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 // TLSFiles names the PEM files to use for TLS. The client rereads them for each connection,
@@ -65,10 +67,17 @@ func (cs *connections) loadCredentials() error {
 		}
 		cs.lastTLS.Store(cfg)
 	}
-	if cs.token != nil && cs.token.source != nil {
+	switch {
+	case cs.tokenErr != nil:
+		return cs.tokenErr
+	case cs.token == nil:
+	case cs.token.source != nil:
 		return cs.fetchToken()
-	}
-	if cs.token != nil {
+	case cs.token.isFixed:
+		if !userfile.IsOneToken(strings.TrimPrefix(cs.token.value, bearerPrefix)) {
+			return invalid("bearer_token", "the bearer token "+notOneToken)
+		}
+	default:
 		if _, err := cs.token.read(); err != nil {
 			return invalidFile("token_file", err)
 		}

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/distlock/distlock/internal/userfile"
 )
 
 // ErrTokenExpiring matches the Err of a Warning that the client's JWT is about to expire and has
@@ -73,13 +75,13 @@ func (cs *connections) maintainToken() {
 	if cs.token.source != nil {
 		cs.renewToken()
 	} else {
-		cs.watchTokenFile()
+		cs.watchToken()
 	}
 }
 
-// watchTokenFile warns about each JWT that stays in the file for too long. It needs its own timer,
+// watchToken warns about each JWT that stays in use for too long. It needs its own timer,
 // because an open stream does not reread the file.
-func (cs *connections) watchTokenFile() {
+func (cs *connections) watchToken() {
 	token := cs.token.latest()
 	v, warned := validityOf(token, cs.clock.Now()), false
 	if v.expires.IsZero() {
@@ -93,7 +95,7 @@ func (cs *connections) watchTokenFile() {
 		}
 		if !warned && v.needsWarning(now) {
 			warned = true
-			cs.warnOfExpiry(v, fmt.Errorf("write a new token to %s", cs.token.file))
+			cs.warnOfExpiry(v, errors.New(cs.token.replacementAdvice()))
 		}
 		pause := tokenPollInterval
 		if now.Before(v.warnAt()) {
@@ -134,12 +136,12 @@ func (cs *connections) fetchToken() error {
 	if err != nil {
 		return fmt.Errorf("failed to get a token: %w", err)
 	}
-	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if !userfile.IsOneToken(token) {
 		return errors.New("failed to get a token: the source must return exactly one token and nothing else")
 	}
 	cs.token.mu.Lock()
 	defer cs.token.mu.Unlock()
-	cs.token.value = "Bearer " + token
+	cs.token.value = bearerPrefix + token
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -58,6 +59,28 @@ func TestTokenFileWarnsOnceUnlessRotated(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestFixedTokenWarnsOfItsExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		claims := fmt.Appendf(nil, `{"exp": %d}`, time.Now().Add(time.Hour).Unix())
+		token := "e30." + base64.RawURLEncoding.EncodeToString(claims) + ".c2ln"
+		warnings := make(chan error, 1)
+		c, err := New([]string{"unused.invalid:1"}, WithClock(clockwork.NewRealClock()), WithBearerToken(token), WithOnWarning(func(w Warning) { warnings <- w.Err }))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if err := <-warnings; !errors.Is(err, ErrTokenExpiring) || !strings.HasSuffix(err.Error(), "restart the program with a new token") {
+			t.Errorf("warning = %v, want ErrTokenExpiring with the advice to restart", err)
+		}
+	})
+}
+
+func TestEmptyFixedTokenIsInvalid(t *testing.T) {
+	if _, err := New([]string{"unused.invalid:1"}, WithBearerToken("\n")); !errors.Is(err, ErrInvalid) {
+		t.Errorf("New = %v, want ErrInvalid", err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -27,11 +28,18 @@ func transportOptions(transport string) []client.Option {
 	return nil
 }
 
-func tokenOptions(file string) []client.Option {
-	if file == "" {
-		return nil
+func tokenOptions(endpoint string) (opts []client.Option) {
+	file := os.Getenv(tokenFileEnv)
+	if endpoint == fromVariables {
+		file = os.Getenv("OPTION_TOKEN_FILE")
 	}
-	return []client.Option{client.WithTokenFile(file)}
+	if file != "" {
+		opts = append(opts, client.WithTokenFile(file))
+	}
+	if token := os.Getenv("OPTION_BEARER_TOKEN"); token != "" {
+		opts = append(opts, client.WithBearerToken(token))
+	}
+	return opts
 }
 
 // errUnknown is the error of a command for a lock or lease that the program does not have.
@@ -134,7 +142,11 @@ func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer,
 			p.warned[name] = true
 		}
 	}))
-	p.client, err = client.New(strings.Split(endpoint, ","), opts...)
+	if endpoint == fromVariables {
+		p.client, err = client.NewFromEnv(opts...)
+	} else {
+		p.client, err = client.New(strings.Split(endpoint, ","), opts...)
+	}
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 )
 
 var jwtPattern = regexp.MustCompile(`^e[wy][\w-]+\.[\w-]+\.[\w-]+$`)
@@ -22,9 +23,14 @@ func ReadToken(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	token := bytes.TrimSpace(Unmarked(text))
-	if len(token) == 0 || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	token := string(bytes.TrimSpace(Unmarked(text)))
+	if !IsOneToken(token) {
 		return "", fmt.Errorf("%s must contain exactly one token and nothing else", file)
 	}
-	return string(token), nil
+	return token, nil
+}
+
+// IsOneToken reports whether text is one word of printable ASCII, as a bearer token must be.
+func IsOneToken(text string) bool {
+	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
 }

@@ -19,7 +19,7 @@ var clientReasons = strings.Fields(`
 
 // otherWords only look like reasons. The names of Python's constants are recognized without a list.
 var otherWords = regexp.MustCompile(`^(` + strings.Join([]string{
-	`(DISTLOCK|GRPC|POSTGRES|SSL)_.*|CERT|FALSE|HOSTNAME|JDBC_URL|PATH|TRUE|WORKER`,                               // environment variables
+	`(DISTLOCK|GRPC|OPTION|POSTGRES|SSL)_.*|CERT|FALSE|HOSTNAME|JDBC_URL|PATH|TRUE|WORKER`,                        // environment variables
 	`(CLOCK_(BOOT|MONO)|EAI_|ERR_|HPE_|MSG_|SIG).*|ENOTFOUND|HTTP|POST|RECORD_LAYER_FAILURE|WRONG_VERSION_NUMBER`, // the system and the network
 	`AUTOCOMMIT|BEGIN|COMMIT|FULL|ROLLBACK|SERIALIZABLE|SQL_ASCII`,                                                // SQL
 	`H?(DE|IN)CR(BY)?|LPUSH|SADD|WRONGTYPE`,                                                                       // Redis

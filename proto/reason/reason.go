@@ -130,6 +130,9 @@ var table = map[string]struct {
 // the last of the attempts that a member may have made for the call.
 const ExecutedKey = "executed"
 
+// AnonymousKey is the ErrorInfo metadata entry whose value is "true" if the policy has denied a call without credentials.
+const AnonymousKey = "anonymous"
+
 // All returns every reason, in no particular order.
 func All() iter.Seq[string] { return maps.Keys(table) }
 

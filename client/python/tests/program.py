@@ -90,12 +90,22 @@ class Worker:
         self.reported.add(f"{item}:{'job' if isinstance(error, JobError) else 'list-stuck' if is_stuck else repr(error)}")
 
 
+def connect(kind: Any, endpoint: str, warn: Any) -> Any:
+    """Creates the client under test."""
+    settings = {"owner": "client", "timeout": 5, "on_warning": warn, "unary": "--unary" in sys.argv}
+    if endpoint != "variables":
+        return kind(endpoint, token_file=os.environ.get("DISTLOCK_TOKEN_FILE") or None, **settings)
+    for option, variable in ("token_file", "OPTION_TOKEN_FILE"), ("bearer_token", "OPTION_BEARER_TOKEN"):
+        if variable in os.environ:
+            settings[option] = os.environ[variable]
+    return kind.from_env(**settings)
+
+
 class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        token_file = os.environ.get("DISTLOCK_TOKEN_FILE") or None
-        self.client = distlock.Client(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv, token_file=token_file)
+        self.client = connect(distlock.Client, endpoint, self.warn)
         self.locks: Dict[str, distlock.HeldLock] = {}
         self.leases: Dict[str, distlock.Lease] = {}
         self.lost: Dict[str, threading.Event] = {}

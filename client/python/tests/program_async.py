@@ -3,22 +3,20 @@
 import asyncio
 import contextlib
 import json
-import os
 import sys
 import time
 from typing import Any, AsyncIterator, Dict, List, Set
 
 import distlock
 from program import Answer, JobError, Worker, break_options, describe_element, describe_history, describe_locks
-from program import end_job, failure, job_options, jump, options, respond, state
+from program import connect, end_job, failure, job_options, jump, options, respond, state
 
 
 class Program:
     """Executes the suite's commands for one client."""
 
     def __init__(self, endpoint: str) -> None:
-        token_file = os.environ.get("DISTLOCK_TOKEN_FILE") or None
-        self.client = distlock.AsyncClient(endpoint, owner="client", timeout=5, on_warning=self.warn, unary="--unary" in sys.argv, token_file=token_file)
+        self.client = connect(distlock.AsyncClient, endpoint, self.warn)
         self.locks: Dict[str, distlock.AsyncHeldLock] = {}
         self.leases: Dict[str, distlock.AsyncLease] = {}
         self.lost: Dict[str, asyncio.Event] = {}

@@ -55,3 +55,16 @@ def test_the_default_endpoint_warns_of_another(caplog: pytest.LogCaptureFixture)
     assert not caplog.text
     distlock.Client().close()
     assert "'a.invalid:50051'; call from_env" in caplog.text
+
+
+@pytest.mark.parametrize("options", ({"bearer_token": ""}, {"bearer_token": b"secret"}, {"bearer_token": "secret", "token_file": "a.token"}))
+def test_invalid_bearer_token_is_not_shown(options: Any) -> None:
+    with pytest.raises(distlock.InvalidError, match="^bearer_token ") as caught:
+        distlock.Client.from_env(**options)
+    assert "secret" not in str(caught.value)
+
+
+def test_bearer_token_needs_tls() -> None:
+    os.environ.update(DISTLOCK_ENDPOINTS="locks.invalid:50051", DISTLOCK_BEARER_TOKEN="secret")
+    with distlock.Client.from_env() as client, pytest.raises(distlock.InvalidError, match="without TLS"):
+        client.get("a")

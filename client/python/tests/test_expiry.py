@@ -47,6 +47,11 @@ def test_client_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     assert f"write a new token to {file}" in caplog.text
 
 
+def test_client_warns_of_a_fixed_token(caplog: pytest.LogCaptureFixture) -> None:
+    distlock.Client("unused.invalid:1", bearer_token=jwt(time.time() - 86400, 90000)).close()
+    assert "restart the program with a new token" in caplog.text
+
+
 def test_log_handlers_run_outside_the_background_thread() -> None:
     """A handler that blocked there would stop every renewal in the process."""
     threads: "queue.SimpleQueue[int]" = queue.SimpleQueue()

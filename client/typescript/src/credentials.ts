@@ -18,16 +18,20 @@ export class Credentials {
 
   constructor(config: Config, warn?: (message: string) => void) {
     this.#config = config;
-    if (warn && config.tokenFile) this.#expiry = new ExpiryWarning(config.tokenFile, warn);
+    this.#token = config.bearerToken;
+    const advice = config.tokenFile ? `write a new token to ${config.tokenFile}` : "restart the program with a new token";
+    if (warn) this.#expiry = new ExpiryWarning(advice, warn);
   }
 
   /** Throws InvalidError unless the files are usable and suit the endpoints. */
   check(): void {
-    const { endpoints, tls, tokenFile } = this.#config;
+    const { endpoints, tls, tokenFile, bearerToken } = this.#config;
+    if (tokenFile && bearerToken) throw invalid("bearerToken", "must not be set together with tokenFile; omit one");
     for (const endpoint of endpoints.filter((url) => url.startsWith("http:"))) {
       if (tls) throw invalid("tls", `${endpoint} does not use TLS; change it to https://`);
-      if (tokenFile && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(endpoint).hostname)) {
-        throw invalid("tokenFile", `cannot send a token to ${endpoint} without TLS; change it to https://`);
+      const isLocal = /^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(endpoint).hostname);
+      if ((tokenFile || bearerToken) && !isLocal) {
+        throw invalid(tokenFile ? "tokenFile" : "bearerToken", `cannot send a token to ${endpoint} without TLS; change it to https://`);
       }
     }
     if (!tls?.cert !== !tls?.key) throw invalid("tls", "cert and key must be given together");
@@ -37,15 +41,12 @@ export class Credentials {
 
   token(): string | undefined {
     const file = this.#config.tokenFile;
-    if (!file) return undefined;
     try {
-      const token = read("tokenFile", file, true).trim();
-      if (!/^[!-~]+$/.test(token)) throw invalid("tokenFile", `${file} must contain exactly one token`);
-      this.#token = token;
+      if (file) this.#token = oneToken("tokenFile", read("tokenFile", file, true), `${file} must contain exactly one token`);
     } catch (error) {
       if (!this.#token) throw error;
     }
-    this.#expiry?.check(this.#token, Date.now());
+    if (this.#token) this.#expiry?.check(this.#token, Date.now());
     return this.#token;
   }
 
@@ -70,6 +71,13 @@ export class Credentials {
     }
     return this.#context;
   }
+}
+
+/** Returns a token without the white space around it. The error omits the value, which is a secret. */
+export function oneToken(field: string, value: unknown, complaint = "must contain exactly one token"): string {
+  const token = typeof value === "string" ? value.trim() : "";
+  if (!/^[!-~]+$/.test(token)) throw invalid(field, complaint);
+  return token;
 }
 
 function parse<T>(field: string, complaint: string, fn: () => T): T {

@@ -1,5 +1,6 @@
 // Reads a client's settings from the command line's environment variables, by the same rules.
 
+import { oneToken } from "./credentials.js";
 import { parseDuration } from "./duration.js";
 import { invalid } from "./errors.js";
 import type { Warning } from "./info.js";
@@ -10,8 +11,15 @@ export const DEFAULT_URL = "http://localhost:50080";
 
 /** Returns the URLs, and the options with their gaps filled in. */
 export function fromEnvironment(options: ClientOptions): [string[], ClientOptions] {
-  const { tls = tlsFiles(), timeout = callTimeout(), tokenFile = process.env.DISTLOCK_TOKEN_FILE || undefined } = options;
-  return [urls(tls ? "https" : "http"), { ...options, tls, timeout, tokenFile }];
+  const { tls = tlsFiles(), timeout = callTimeout() } = options;
+  const hasToken = options.tokenFile !== undefined || options.bearerToken !== undefined;
+  return [urls(tls ? "https" : "http"), { ...options, tls, timeout, ...(hasToken ? {} : token()) }];
+}
+
+function token(): ClientOptions {
+  const { DISTLOCK_TOKEN_FILE: file, DISTLOCK_BEARER_TOKEN: value } = process.env;
+  if (file && value) throw invalid("DISTLOCK_BEARER_TOKEN", "must not be set together with DISTLOCK_TOKEN_FILE; unset one");
+  return value ? { bearerToken: oneToken("DISTLOCK_BEARER_TOKEN", value) } : { tokenFile: file || undefined };
 }
 
 /** Returns the warning for a client of the default URL, if the environment names another server. */

@@ -9,13 +9,13 @@ interface Schedule {
 
 /** Warns once of each JWT that is still in use when its replacement is overdue. */
 export class ExpiryWarning {
-  readonly #file: string;
+  readonly #advice: string;
   readonly #warn: (message: string) => void;
   #token = "";
   #pending?: Schedule;
 
-  constructor(file: string, warn: (message: string) => void) {
-    this.#file = file;
+  constructor(advice: string, warn: (message: string) => void) {
+    this.#advice = advice;
     this.#warn = warn;
   }
 
@@ -28,7 +28,7 @@ export class ExpiryWarning {
     const { expires } = this.#pending;
     this.#pending = undefined;
     if (now >= expires + LEEWAY) return; // calls report the expiry
-    this.#warn(`the bearer token is expiring at ${new Date(expires).toISOString()}, and locks will be lost soon after: write a new token to ${this.#file}`);
+    this.#warn(`the bearer token is expiring at ${new Date(expires).toISOString()}, and locks will be lost soon after: ${this.#advice}`);
   }
 }
 

@@ -28,6 +28,13 @@ test("fromEnv connects to a test server, which ignores the variables", async (t)
   assert.deepEqual([owner, token], ["ann", lock.token]);
 });
 
+test("a bearer token needs TLS, excludes a token file, and is never shown", () => {
+  setVariables({ URL: "http://locks.invalid", BEARER_TOKEN: "secret" });
+  assert.throws(() => Distlock.fromEnv(), /bearerToken: cannot send a token to http:\/\/locks.invalid without TLS/);
+  assert.throws(() => new Distlock(undefined, { bearerToken: "secret", tokenFile: "token" }), /together with tokenFile/);
+  for (const bearerToken of ["", "a secret"]) assert.throws(() => new Distlock(undefined, { bearerToken }), { message: "bearerToken: must contain exactly one token" });
+});
+
 test("a test server reports why it failed, and does not keep its process alive", async () => {
   await assert.rejects(startServer("--no-such-flag"), /failed to start:\n.*no-such-flag/);
   await run(process.execPath, ["-e", 'require("@distlock/client/testing").startServer()'], { cwd: packageDir });

@@ -40,3 +40,12 @@ test("onWarning receives the warning", async (t) => {
   });
   assert.equal(kind, "token-expiring");
 });
+
+test("a token that was given as a value needs a restart", async (t) => {
+  const { url } = await serve(t);
+  const message = await new Promise<string>((resolve) => {
+    const client = connect(t, url, { bearerToken: jwt(Date.now() / 1000 - 86_400, 90_000), onWarning: (warning) => resolve(warning.message) });
+    client.get("a").catch(() => undefined);
+  });
+  assert.match(message, /restart the program with a new token$/);
+});

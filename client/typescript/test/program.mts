@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { syncBuiltinESMExports } from "node:module";
 import os from "node:os";
 import { createInterface } from "node:readline";
-import { Distlock, DistlockError, type Holder, type Lease, type Lock, type LockEvent, LostError } from "@distlock/client";
+import { type ClientOptions, Distlock, DistlockError, type Holder, type Lease, type Lock, type LockEvent, LostError } from "@distlock/client";
 
 interface Command {
   id: number;
@@ -54,13 +54,16 @@ class Program {
   readonly client: Distlock;
 
   constructor(endpoint?: string) {
-    this.client = new Distlock(endpoint, {
+    const options: ClientOptions = {
       owner: "client",
       timeout: "5s",
-      tokenFile: process.env.DISTLOCK_TOKEN_FILE || undefined,
       unary: process.argv.includes("--unary"),
       onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)),
-    });
+    };
+    this.client =
+      endpoint === "variables"
+        ? Distlock.fromEnv({ ...options, tokenFile: process.env.OPTION_TOKEN_FILE, bearerToken: process.env.OPTION_BEARER_TOKEN })
+        : new Distlock(endpoint, { ...options, tokenFile: process.env.DISTLOCK_TOKEN_FILE || undefined });
   }
 }
 

@@ -14,6 +14,8 @@ func renewalAdvice(a *remote.Access) string {
 		return "check that GitHub's token endpoint responds"
 	case a.TokenFile != "":
 		return "write a new token to " + a.TokenFile
+	case a.BearerToken() != "":
+		return "put a new token in " + remote.BearerVariable
 	}
 	return "renew the certificate"
 }
@@ -29,7 +31,7 @@ func nestedSettings(r *remote.Flags) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	variables := make(map[string]string)
+	variables := map[string]string{remote.BearerVariable: ""}
 	for key, value := range c.Values() {
 		variables[r.FlagSet.Lookup(key).Annotations[cmdline.EnvAnnotation][0]] = value
 	}

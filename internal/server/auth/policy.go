@@ -468,7 +468,7 @@ func (e *DeniedError) Error() string {
 	}
 	text := fmt.Sprintf("%s may not %s: %s", e.Principal, what, e.Rule)
 	if e.Principal == Anonymous {
-		text += "; no credentials were sent, so use a bearer token or a client certificate"
+		text += "; no credentials were sent, so use a client certificate or a bearer token (DISTLOCK_TOKEN_FILE or DISTLOCK_BEARER_TOKEN)"
 	}
 	return text
 }

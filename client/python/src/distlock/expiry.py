@@ -13,8 +13,8 @@ LEEWAY = 30.0  # seconds for which servers accept an expired JWT
 class ExpiryWarning:
     """Logs one warning for each JWT that is still in use when its replacement is overdue."""
 
-    def __init__(self, file: str) -> None:
-        self._file = file
+    def __init__(self, advice: str) -> None:
+        self._advice = advice
         self._token = ""
         self._pending: Optional[Tuple[float, float]] = None  # the times of the warning and the expiry
 
@@ -27,9 +27,9 @@ class ExpiryWarning:
         expires, self._pending = self._pending[1], None
         if now < expires + LEEWAY:  # after that, calls report the expiry
             log_warning(
-                "the bearer token is expiring at %s, and locks will be lost soon after: write a new token to %s",
+                "the bearer token is expiring at %s, and locks will be lost soon after: %s",
                 time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(expires)),
-                self._file,
+                self._advice,
             )
 
 

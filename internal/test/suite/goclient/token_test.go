@@ -24,6 +24,12 @@ func TestPlaintextTokenStaysLocal(t *testing.T) {
 	if err := os.WriteFile(token, []byte("dlk_secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	for _, option := range []client.Option{client.WithTokenFile(token), client.WithBearerToken("dlk_secret\n")} {
+		checkTokenStaysLocal(t, option)
+	}
+}
+
+func checkTokenStaysLocal(t *testing.T, token client.Option) {
 	for address, want := range map[string]string{"127.0.0.1:7": "sent: Bearer dlk_secret", "192.0.2.1:7": "refusing to send the token"} {
 		synctest.Test(t, func(t *testing.T) {
 			listener, err := memnet.Listen("tcp", address)
@@ -35,7 +41,7 @@ func TestPlaintextTokenStaysLocal(t *testing.T) {
 			}))
 			go server.Serve(listener)
 			defer server.Stop()
-			c, err := client.New([]string{address}, client.WithTokenFile(token), client.WithDialOptions(grpc.WithContextDialer(memnet.Dial)))
+			c, err := client.New([]string{address}, token, client.WithDialOptions(grpc.WithContextDialer(memnet.Dial)))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -50,7 +50,7 @@ final class Arguments {
 
     static URI endpoint(String url) {
         if (url.contains("@")) {
-            throw new IllegalArgumentException("an endpoint must not contain credentials; use a token file or a client certificate");
+            throw new IllegalArgumentException("an endpoint must not contain credentials; use a bearer token or a client certificate");
         }
         if (url.matches("https?://([^/]*,.*|.*,\\s*https?://.*)")) {
             throw invalidEndpoint(url, "pass each URL separately");

@@ -44,9 +44,23 @@ final class Credentials {
         this.keyFile = keyFile;
     }
 
+    /** Sets a token that never changes, for credentials without a token file. */
+    synchronized void setToken(String fixed) {
+        token = fixed;
+    }
+
+    /** Returns a token without the white space around it. The exception names only the source, because the text is a secret. */
+    static String oneToken(String source, String text) {
+        String token = text.strip();
+        if (!ONE_TOKEN.matcher(token).matches()) {
+            throw new IllegalArgumentException(source + " must contain exactly one token");
+        }
+        return token;
+    }
+
     /** Throws IllegalArgumentException unless the files are usable and suit the endpoint. */
     void check(URI endpoint) {
-        token();
+        boolean hasToken = token() != null;
         if (endpoint.getScheme().equals("https")) {
             context();
             return;
@@ -54,26 +68,30 @@ final class Credentials {
         if (caFile != null || certificateFile != null) {
             throw new IllegalArgumentException(endpoint + " does not use TLS; change it to https://");
         }
-        if (tokenFile != null && !endpoint.getHost().matches("localhost|127(\\.\\d+){3}|\\[::1]")) {
+        if (hasToken && !endpoint.getHost().matches("localhost|127(\\.\\d+){3}|\\[::1]")) {
             throw new IllegalArgumentException("cannot send a token to " + endpoint + " without TLS; change it to https://");
         }
     }
 
     /** Reports each JWT that is about to expire when a request uses it. */
     synchronized void warnOfExpiry(Consumer<Warning> listener) {
-        expiry = new ExpiryWarning(String.valueOf(tokenFile), message -> Threads.execute(() -> listener.accept(new Warning(List.of(), message))));
+        String advice = tokenFile == null ? "restart the program with a new token" : "write a new token to " + tokenFile;
+        expiry = new ExpiryWarning(advice, message -> Threads.execute(() -> listener.accept(new Warning(List.of(), message))));
     }
 
     synchronized @Nullable String token() {
-        if (tokenFile == null) {
-            return null;
+        if (tokenFile != null) {
+            reloadToken(tokenFile);
         }
+        if (token != null && expiry != null) {
+            expiry.check(token, Instant.now());
+        }
+        return token;
+    }
+
+    private void reloadToken(Path file) {
         try {
-            String contents = CredentialFiles.read(tokenFile, true).strip();
-            if (!ONE_TOKEN.matcher(contents).matches()) {
-                throw new IllegalArgumentException(tokenFile + " must contain exactly one token");
-            }
-            token = contents;
+            token = oneToken(file.toString(), CredentialFiles.read(file, true));
             tokenStale = false;
         } catch (IllegalArgumentException e) {
             if (token == null) {
@@ -84,10 +102,6 @@ final class Credentials {
             }
             tokenStale = true;
         }
-        if (expiry != null) {
-            expiry.check(token, Instant.now());
-        }
-        return token;
     }
 
     /** Returns the same object until a file changes. */

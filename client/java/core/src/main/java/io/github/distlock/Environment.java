@@ -17,6 +17,7 @@ final class Environment {
     private static final Pattern DEFAULT_GRPC_ADDRESS = Pattern.compile("([\\w.-]+|\\[[\\da-fA-F:.]+]):50051");
     private static final Set<String> TRUE = Set.of("1", "t", "T", "true", "True", "TRUE");
     private static final Set<String> FALSE = Set.of("", "0", "f", "F", "false", "False", "FALSE");
+    private static final Pattern BEARER_TOKEN = Pattern.compile("dlk_[\\w-]{16,}|eyJ[\\w-]{8,}\\.eyJ");
     private static final String NUMBER = "(\\d+\\.?\\d*|\\.\\d+)";
 
     private final Map<String, String> variables;
@@ -31,12 +32,27 @@ final class Environment {
         return new Environment(testServer == null ? System.getenv() : Map.of("DISTLOCK_URL", testServer));
     }
 
-    /** Applies every setting but the endpoints, whose scheme depends on the builder's final TLS files. */
-    Distlock.Builder configure(Distlock.Builder builder) {
-        Path token = path("DISTLOCK_TOKEN_FILE");
-        if (token != null) {
-            builder.tokenFile(token);
+    /** Returns a suffix for the error of a call without credentials. It is empty unless the fencing token's variable holds a bearer token. */
+    String misplacedTokenAdvice() {
+        boolean isMisplaced = BEARER_TOKEN.matcher(text("DISTLOCK_TOKEN")).find();
+        return isMisplaced ? "; DISTLOCK_TOKEN is for the fencing token, so rename that variable to DISTLOCK_BEARER_TOKEN" : "";
+    }
+
+    void setToken(Distlock.Builder builder) {
+        Path file = path("DISTLOCK_TOKEN_FILE");
+        String token = text("DISTLOCK_BEARER_TOKEN");
+        if (file != null && !token.isEmpty()) {
+            throw invalid("DISTLOCK_BEARER_TOKEN", "must not be set together with DISTLOCK_TOKEN_FILE; unset one");
         }
+        if (file != null) {
+            builder.tokenFile(file);
+        } else if (!token.isEmpty()) {
+            builder.bearerToken(Credentials.oneToken("DISTLOCK_BEARER_TOKEN", token));
+        }
+    }
+
+    /** Applies every setting but the token and the endpoints, which depend on the builder's final settings. */
+    Distlock.Builder configure(Distlock.Builder builder) {
         Path ca = path("DISTLOCK_TLS_CA");
         if (ca != null) {
             builder.caFile(ca);

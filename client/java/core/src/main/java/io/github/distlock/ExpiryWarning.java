@@ -14,14 +14,14 @@ final class ExpiryWarning {
     /** How long servers accept an expired JWT. */
     private static final long LEEWAY = 30;
 
-    private final String file;
+    private final String advice;
     private final Consumer<String> warn;
     private String token = "";
     private long warnAt = Long.MAX_VALUE;
     private long expires;
 
-    ExpiryWarning(String file, Consumer<String> warn) {
-        this.file = file;
+    ExpiryWarning(String advice, Consumer<String> warn) {
+        this.advice = advice;
         this.warn = warn;
     }
 
@@ -39,7 +39,7 @@ final class ExpiryWarning {
         warnAt = Long.MAX_VALUE;
         if (now < expires + LEEWAY) { // after that, calls report the expiry
             Instant at = Instant.ofEpochSecond(expires);
-            warn.accept("the bearer token is expiring at " + at + ", and locks will be lost soon after: write a new token to " + file);
+            warn.accept("the bearer token is expiring at " + at + ", and locks will be lost soon after: " + advice);
         }
     }
 

@@ -138,7 +138,9 @@ final class Failures {
     private static DistlockException refusal(String reason, String message, Json failure) {
         Json problem = failure.object("problem");
         boolean notExecuted = failure.object("metadata").text("executed").equals("false");
-        return new DistlockException(reason, message, new Refusal(problem.number("revision"), problem.text("field"), notExecuted));
+        boolean isAnonymous = failure.object("metadata").text("anonymous").equals("true");
+        String advice = isAnonymous ? Environment.ofProcess().misplacedTokenAdvice() : "";
+        return new DistlockException(reason, message + advice, new Refusal(problem.number("revision"), problem.text("field"), notExecuted));
     }
 
     private static AttemptFailure foreign(int status, String body) {

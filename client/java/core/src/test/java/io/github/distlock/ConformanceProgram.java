@@ -39,9 +39,14 @@ final class ConformanceProgram implements AutoCloseable {
     private final Distlock client;
 
     ConformanceProgram(String urls, boolean unary) {
-        Distlock.Builder builder = Distlock.builder(urls.split(",")).unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock)
-                .onWarning(w -> warned.addAll(w.names()));
-        String tokenFile = System.getenv().getOrDefault("DISTLOCK_TOKEN_FILE", "");
+        boolean fromVariables = urls.equals("variables");
+        Distlock.Builder builder = fromVariables ? Distlock.builderFromEnv() : Distlock.builder(urls.split(","));
+        builder.unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock).onWarning(w -> warned.addAll(w.names()));
+        String bearerToken = System.getenv("OPTION_BEARER_TOKEN");
+        if (bearerToken != null) {
+            builder.bearerToken(bearerToken);
+        }
+        String tokenFile = System.getenv().getOrDefault(fromVariables ? "OPTION_TOKEN_FILE" : "DISTLOCK_TOKEN_FILE", "");
         client = tokenFile.isEmpty() ? builder.build() : builder.tokenFile(Path.of(tokenFile)).build();
     }
 

@@ -62,4 +62,14 @@ class ExpiryWarningTest {
         credentials.token();
         assertTrue(received.get().message().endsWith("write a new token to " + file));
     }
+
+    @Test
+    void fixedTokenNeedsARestart() throws Exception {
+        var received = new CompletableFuture<Warning>();
+        var credentials = new Credentials(null, null, null, null);
+        credentials.setToken(jwt(Instant.now().getEpochSecond() - 86_400, 90_000));
+        credentials.warnOfExpiry(received::complete);
+        credentials.token();
+        assertTrue(received.get().message().endsWith("restart the program with a new token"));
+    }
 }

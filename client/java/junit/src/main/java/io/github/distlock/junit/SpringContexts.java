@@ -32,7 +32,7 @@ final class SpringContexts implements ContextCustomizerFactory {
             for (String name : List.of("distlock.url", "distlock.endpoints", "DISTLOCK_URL", "DISTLOCK_ENDPOINTS")) {
                 properties.put(name, url);
             }
-            for (String name : List.of("tls", "tls-ca", "tls-cert", "tls-key", "token-file")) {
+            for (String name : List.of("tls", "tls-ca", "tls-cert", "tls-key", "token-file", "bearer-token")) {
                 properties.put("distlock." + name, "");
             }
             context.getEnvironment().getPropertySources()

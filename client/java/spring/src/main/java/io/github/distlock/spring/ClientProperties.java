@@ -14,6 +14,7 @@ record ClientProperties(
         @DefaultValue("") String tlsCert,
         @DefaultValue("") String tlsKey,
         @DefaultValue("") String tokenFile,
+        @DefaultValue("") String bearerToken,
         @DefaultValue("") String owner,
         @DurationUnit(ChronoUnit.SECONDS) @Nullable Duration timeout) {
 
@@ -26,6 +27,13 @@ record ClientProperties(
         }
         if (!tlsCa.isEmpty()) {
             builder.caFile(Path.of(tlsCa));
+        }
+        if (!bearerToken.isEmpty() && !tokenFile.isEmpty()) {
+            throw new IllegalArgumentException(
+                    "distlock.bearer-token (DISTLOCK_BEARER_TOKEN) and distlock.token-file (DISTLOCK_TOKEN_FILE) are both set; remove one");
+        }
+        if (!bearerToken.isEmpty()) {
+            builder.bearerToken(bearerToken);
         }
         if (!tokenFile.isEmpty()) {
             builder.tokenFile(Path.of(tokenFile));

@@ -115,10 +115,17 @@ class AutoConfigurationTest {
             distlock.tls=true                  | change every URL to https://
             distlock.tls-cert=client.pem       | must be set together
             distlock.token-file=missing        | cannot read missing
+            distlock.bearer-token=two words    | must contain exactly one token
             distlock.ttl=10ms                  | distlock.ttl:
             """)
     void invalidPropertyFailsTheStart(String property, String message) {
         configured.withPropertyValues(property).run(context -> assertThat(context).getFailure().hasMessageContaining(message));
+    }
+
+    @Test
+    void twoTokensFailTheStart() {
+        configured.withPropertyValues("distlock.bearer-token=secret", "distlock.token-file=missing")
+                .run(context -> assertThat(context).getFailure().hasMessageContaining("are both set").hasMessageNotContaining("secret"));
     }
 
     @Test
