@@ -108,7 +108,7 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
 
     defined["test_lost_lock"](distlock_server)
 
-    with pytest.raises(distlock.DistlockError, match="ca.crt"):  # it accepts the arguments, and misses only the files
+    with pytest.raises(distlock.DistlockError, match="ci.token"):  # it accepts the arguments, and misses only the files
         defined["connect"]()
 
     defined["app"].conf.task_always_eager = True
