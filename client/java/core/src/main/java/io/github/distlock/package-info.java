@@ -1,5 +1,9 @@
 /**
- * A client for distlock's HTTP API. Start with {@link io.github.distlock.Distlock}.
+ * A client for distlock's HTTP API. Create one with {@link io.github.distlock.Distlock#fromEnv}, and share it.
+ *
+ * <p>A service calls {@code acquire} in a {@code try} statement, and writes through a {@link io.github.distlock.JdbcGuard}. A scheduled job calls
+ * {@code tryAcquire} and {@link io.github.distlock.Hold#runJob}. A leader calls {@code elect}, and workers that share items call {@code divide}.
+ * {@link io.github.distlock.LockOptions} has the options of a lock. The calls that list, watch or break locks, or read their history, serve operators' tools.
  *
  * <p>A request takes this way through the package:
  *
