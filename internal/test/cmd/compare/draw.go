@@ -58,10 +58,9 @@ const endMarker = "<!-- until here -->"
 // publish writes the plot, and replaces the report's part of the page that has its marker.
 func publish(r report, docs string) error {
 	f, page := r.figure(), filepath.Join(docs, "performance.md")
-	for _, other := range []string{filepath.Join(docs, "dev", "benchmarks.md"), filepath.Join(docs, "concepts.md")} {
-		if text, _ := os.ReadFile(other); strings.Contains(string(text), f.marker) {
-			page = other
-		}
+	other := filepath.Join(docs, "dev", "benchmarks.md")
+	if text, _ := os.ReadFile(other); strings.Contains(string(text), f.marker) {
+		page = other
 	}
 	text, err := os.ReadFile(page)
 	if err != nil {

@@ -102,7 +102,7 @@ func TestPublishSurvival(t *testing.T) {
 		{r, "dev/benchmarks.md", "| Fault | TTL | Go | Java | run |\n|---|---|---|---|---|\n" +
 			"| Flood | 3 s | 0.6 s | 0.4 s | 0.7 s |\n|  | 5 s | 1.5 s | 0.5 s | 0.8 s |\n|  | 10 s | 3.9 s | 3.0 s | **1 of 2 lost** |\n" +
 			"| Stampede | 10 s |  | **1,200 of 3,000 lost** |  |\n"},
-		{ttlAdvice(r), "concepts.md", "|---|\n| Flood | 5 s | more than 10 s |\n\n"},
+		{ttlAdvice(r), "dev/benchmarks.md", "|---|\n| Flood | 5 s | more than 10 s |\n\n"},
 	} {
 		original, err := os.ReadFile(filepath.Join("../../../../docs", c.page))
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, "dev"), 0o700), os.WriteFile(filepath.Join(dir, c.page), original, 0o600))

@@ -218,11 +218,13 @@ func (r *reader) checkResult() {
 
 // rebuildCluster rebuilds the cluster from a survivor and then from a backup. It reuses the other hosts.
 func (r *reader) rebuildCluster() {
-	for _, way := range []struct{ command, lost string }{{"cluster recover", "lock2 lock4"}, {"cluster restore", "lock1 lock2 lock4"}} {
+	for _, way := range []struct{ page, command, lost string }{
+		{"replace", "cluster recover", "lock2 lock4"}, {"backup", "cluster restore", "lock1 lock2 lock4"},
+	} {
 		for _, stop := range r.stop {
 			stop()
 		}
-		r.succeeds("rm -r " + way.lost + "\n" + strings.Replace(r.block("replace", way.command), "/var/lib/distlock", "lock1", 1))
+		r.succeeds("rm -r " + way.lost + "\n" + strings.Replace(r.block(way.page, way.command), "/var/lib/distlock", "lock1", 1))
 		r.startMember("lock1", false)
 		r.join("lock2")
 		r.join("lock4")
