@@ -26,6 +26,13 @@ func setVariables(t *testing.T, pairs ...string) {
 	}
 }
 
+func TestTokenInPlaceOfACertificateIsNotShown(t *testing.T) {
+	setVariables(t, "TLS_CA=dlk_0123456789abcdefgh")
+	if _, err := NewFromEnv(); !errors.Is(err, ErrInvalid) || strings.Contains(err.Error(), "dlk_") {
+		t.Errorf("NewFromEnv = %v, want ErrInvalid without the token", err)
+	}
+}
+
 func TestNewFromEnv(t *testing.T) {
 	open := func(opts ...Option) *connections {
 		c, err := NewFromEnv(opts...)

@@ -55,7 +55,7 @@ func (cs *connections) loadCredentials() error {
 		if path, ok := errors.AsType[*fs.PathError](err); ok {
 			err = fmt.Errorf("%s: %w", path.Path, path.Err)
 		}
-		return invalid(field, err.Error())
+		return invalid(field, userfile.RedactTokens(err.Error()))
 	}
 	if cs.tlsFiles != nil {
 		if (cs.tlsFiles.Cert == "") != (cs.tlsFiles.Key == "") {

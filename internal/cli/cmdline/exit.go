@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/connerr"
 	"github.com/distlock/distlock/internal/escape"
+	"github.com/distlock/distlock/internal/userfile"
 	"github.com/distlock/distlock/proto/reason"
 )
 
@@ -94,7 +95,7 @@ func ErrorLine(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) && text == context.DeadlineExceeded.Error() {
 		return "no server answered in time"
 	}
-	return text
+	return userfile.RedactTokens(text) // the user may have passed one for any argument
 }
 
 // CancelOnSignal returns a context that is canceled when one of the signals arrives, and a function

@@ -247,7 +247,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	case NoIssuerKeys:
 		fail("check its log for why it cannot reach the issuer, or set keys to a JWKS file", "%s cannot check your token: %s", s.Address, s.Why)
 	case Unknown:
-		fail("pass other credentials with --token-file or --tls-cert", "%s rejected your credentials: %s", s.Address, s.Why)
+		fail("pass other credentials with --token-file, DISTLOCK_BEARER_TOKEN or --tls-cert", "%s rejected your credentials: %s", s.Address, s.Why)
 	default:
 		fail("fix the error; if the cause is not on this machine, check the server's log", "the request to %s failed: %s", s.Address, s.Why)
 	}
