@@ -126,6 +126,9 @@ func TestLevelsAreDocumented(t *testing.T) {
 	if rows := strings.Split(table, "\n"); !strings.HasPrefix(rows[len(rows)-1], "| "+newest+" | ") {
 		t.Errorf("the table in lease/machine/DESIGN.md does not end with level %s: %q", newest, rows[len(rows)-1])
 	}
+	if want := "shows level " + newest + "."; !strings.Contains(read(t, "docs", "upgrading.md"), want) {
+		t.Errorf("docs/upgrading.md does not say %q", want)
+	}
 }
 
 // TestRecoveryExampleIsConsistent checks that the token granted after the recovery in
