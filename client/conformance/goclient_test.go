@@ -28,18 +28,22 @@ func transportOptions(transport string) []client.Option {
 	return nil
 }
 
-func tokenOptions(endpoint string) (opts []client.Option) {
-	file := os.Getenv(tokenFileEnv)
-	if endpoint == fromVariables {
-		file = os.Getenv("OPTION_TOKEN_FILE")
+func tokenOptions(file string) []client.Option {
+	if file == "" {
+		return nil
 	}
-	if file != "" {
-		opts = append(opts, client.WithTokenFile(file))
+	return []client.Option{client.WithTokenFile(file)}
+}
+
+// programTokenOptions returns the options that the environment gives to a program with this endpoint.
+func programTokenOptions(endpoint string) []client.Option {
+	if endpoint != fromVariables {
+		return tokenOptions(os.Getenv(tokenFileEnv))
 	}
 	if token := os.Getenv("OPTION_BEARER_TOKEN"); token != "" {
-		opts = append(opts, client.WithBearerToken(token))
+		return []client.Option{client.WithBearerToken(token)}
 	}
-	return opts
+	return tokenOptions(os.Getenv("OPTION_TOKEN_FILE"))
 }
 
 // errUnknown is the error of a command for a lock or lease that the program does not have.
