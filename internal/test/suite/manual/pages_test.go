@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"cmp"
 	"go/format"
 	"os"
 	"os/exec"
@@ -192,13 +193,14 @@ func TestMentionedTargetsExist(t *testing.T) {
 
 // TestLinksResolve checks that every relative link points to an existing file and heading.
 func TestLinksResolve(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#([^)]+))?\)`)
+	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]+))?\)`)
+	punctuation := regexp.MustCompile(`[^\w -]`) // GitHub drops it from anchors
 	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
 	seen := 0
 	for file, text := range pages(t) {
 		for _, to := range link.FindAllStringSubmatch(text, -1) {
 			seen++
-			target := filepath.Join(filepath.Dir(file), to[1])
+			target := filepath.Join(filepath.Dir(file), cmp.Or(to[1], filepath.Base(file)))
 			if _, err := os.Stat(target); err != nil {
 				t.Errorf("%s links to %s, which does not exist", file, to[1])
 				continue
@@ -212,7 +214,7 @@ func TestLinksResolve(t *testing.T) {
 			}
 			found := false
 			for _, h := range heading.FindAllStringSubmatch(string(page), -1) {
-				found = found || strings.ReplaceAll(strings.ToLower(h[1]), " ", "-") == to[2]
+				found = found || strings.ReplaceAll(strings.ToLower(punctuation.ReplaceAllString(h[1], "")), " ", "-") == to[2]
 			}
 			if !found {
 				t.Errorf("%s links to %s#%s, but that heading does not exist", file, to[1], to[2])
