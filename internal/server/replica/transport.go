@@ -76,6 +76,22 @@ var (
 
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	err := t.sendEntries(id, address, args, resp)
+	if err != nil && !isHeartbeat(args) {
+		t.backOffIfStopping()
+	}
+	return err
+}
+
+// backOffIfStopping replaces raft's backoff, which ends with its shutdown. A leadership transfer goes on
+// for as long as the disk blocks raft's loop, and would retry its messages in a busy loop.
+func (t *transport) backOffIfStopping() {
+	if isClosed(t.node.life.stopping) {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func (t *transport) sendEntries(id raft.ServerID, address raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if err := t.checkDisk(); err != nil {
 		return err
 	}
@@ -199,6 +215,16 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 
 // InstallSnapshot implements raft.Transport.
 func (t *transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	err := t.sendSnapshot(id, address, args, resp, data)
+	if err != nil {
+		t.backOffIfStopping()
+	}
+	return err
+}
+
+func (t *transport) sendSnapshot(
+	id raft.ServerID, address raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if err := t.waitUntilReachable(id, args.Term); err != nil {
 		return err
 	}

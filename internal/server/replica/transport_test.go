@@ -2,13 +2,19 @@ package replica
 
 import (
 	"errors"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/distlock/distlock/internal/server/replica/peer"
+	"github.com/distlock/distlock/internal/test/kit/virtualdisk"
 )
 
 // TestFormerLeaderCommitsOnlyComparedEntries sends an empty message with a high commit index to a
@@ -94,4 +100,59 @@ func TestLateTimeoutNowIsIgnored(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestStoppedLeaderRetriesWithPauses closes a leader during a transfer, while its disk blocks raft's loop. The
+// transfer outlives the shutdown, and keeps sending the entry that its target has not acknowledged.
+func TestStoppedLeaderRetriesWithPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const tooMany = 1000
+		var failures atomic.Int64
+		disk := virtualdisk.New(fastSync)
+		core, _ := observer.New(zap.DebugLevel)
+		logger := zap.New(core, zap.Hooks(func(entry zapcore.Entry) error {
+			if strings.Contains(entry.Message, "failed to appendEntries") && failures.Add(1) == tooMany {
+				disk.Set(0) // ends the loop, which would stop virtual time for good
+			}
+			return nil
+		}))
+		c := newCluster(t, 3, func(cfg *Config) { cfg.Logger, cfg.WrapLog = logger, disk.WrapLog })
+		leader := c.leader()
+		target, _ := peer.Find(leader.configuration().Servers, c.others(leader)[0])
+		c.stop(c.nodes[peer.Name(target.ID)])
+		time.Sleep(2 * time.Second)
+
+		disk.Set(hangs)
+		leader.raft.Barrier(0)
+		synctest.Wait()
+		leader.raft.LeadershipTransferToServer(target.ID, target.Address)
+		synctest.Wait()
+		leader.transport.inbox.inject(&raft.RequestVoteRequest{RPCHeader: leader.rpcHeader(), Term: leader.Term() + 1, LeadershipTransfer: true})
+		synctest.Wait()
+		failures.Store(0)
+		if err := leader.CloseWithin(100 * time.Millisecond); err == nil {
+			t.Error("the leader closed its log on a disk that hangs")
+		}
+		time.Sleep(time.Second)
+		if n := failures.Load(); n < 10 || n >= tooMany {
+			t.Errorf("raft tried to replicate %d times, want retries with pauses", n)
+		}
+		disk.Repair()
+		time.Sleep(time.Second) // the leader finishes closing
+	})
+}
+
+func TestStoppedLeaderRetriesSnapshotsWithPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		leader := c.leader()
+		target, _ := peer.Find(leader.configuration().Servers, c.others(leader)[0])
+		request := &raft.InstallSnapshotRequest{RPCHeader: leader.rpcHeader(), Term: leader.Term()}
+		c.stop(leader)
+		began := time.Now()
+		err := leader.transport.InstallSnapshot(target.ID, target.Address, request, new(raft.InstallSnapshotResponse), strings.NewReader(""))
+		if err == nil || time.Since(began) == 0 {
+			t.Errorf("InstallSnapshot = %v after %v, want a failure after a pause", err, time.Since(began))
+		}
+	})
 }
