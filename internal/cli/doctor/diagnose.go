@@ -30,6 +30,9 @@ var severityOrder = []Result{Wrong, Hint, Unseen, Fine}
 // Compare orders results with the most severe first.
 func Compare(a, b Result) int { return slices.Index(severityOrder, a) - slices.Index(severityOrder, b) }
 
+// credentialSources tells a caller how to pass other credentials.
+const credentialSources = "--token-file, DISTLOCK_BEARER_TOKEN or --tls-cert"
+
 // Finding is the result of one check.
 type Finding struct {
 	About  string `json:"about"` // a member, an address that belongs to no single member, or Cluster
@@ -247,7 +250,7 @@ func (r *Report) checkServer(s *Server, now time.Time) {
 	case NoIssuerKeys:
 		fail("check its log for why it cannot reach the issuer, or set keys to a JWKS file", "%s cannot check your token: %s", s.Address, s.Why)
 	case Unknown:
-		fail("pass other credentials with --token-file, DISTLOCK_BEARER_TOKEN or --tls-cert", "%s rejected your credentials: %s", s.Address, s.Why)
+		fail("pass other credentials with "+credentialSources, "%s rejected your credentials: %s", s.Address, s.Why)
 	default:
 		fail("fix the error; if the cause is not on this machine, check the server's log", "the request to %s failed: %s", s.Address, s.Why)
 	}
@@ -420,7 +423,7 @@ func (r *Report) reportUnseen(servers map[string]*Server) {
 		nodes := strings.Join(byTrouble[why], ", ")
 		switch why {
 		case Denied:
-			r.add(Unseen, Cluster, "rights", "use credentials with the admin verb: --token-file or --tls-cert", "you do not have permission to see %s", what+nodes)
+			r.add(Unseen, Cluster, "rights", "use credentials with the admin verb: "+credentialSources, "you do not have permission to see %s", what+nodes)
 		case OlderVersion:
 			r.add(Unseen, Cluster, "version", "upgrade it", "an older server version does not report %s", what+nodes)
 		default:

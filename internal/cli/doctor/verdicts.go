@@ -51,7 +51,7 @@ func (r *Report) reportVerdicts() {
 	switch r.verdictsUnseen {
 	case "":
 	case Denied:
-		r.add(Unseen, Cluster, "rights", "use credentials with the read verb: --token-file or --tls-cert", "you do not have permission to see the expectations")
+		r.add(Unseen, Cluster, "rights", "use credentials with the read verb: "+credentialSources, "you do not have permission to see the expectations")
 	case OlderVersion:
 		r.add(Unseen, Cluster, "version", "upgrade it", "an older server version does not check expectations")
 	default:
