@@ -5,7 +5,8 @@ import { generateKeyPairSync, sign } from "node:crypto";
 import { chmodSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { connect, event, serve, tempDir } from "./helpers.mjs";
+import type { LockEvent } from "@distlock/client";
+import { connect, serve, tempDir } from "./helpers.mjs";
 
 const dir = tempDir();
 const keys = { old: generateKeyPairSync("ed25519"), new: generateKeyPairSync("ed25519") };
@@ -30,6 +31,12 @@ function mount(sub: string, kid: KeyId): string {
   return write(sub, `${text}.${sign(null, Buffer.from(text), keys[kid].privateKey).toString("base64url")}`);
 }
 
+async function next(events: AsyncIterator<LockEvent>): Promise<LockEvent> {
+  const result = await events.next();
+  assert.ok(!result.done, "the watch ended");
+  return result.value;
+}
+
 test("a hold, a wait and a watch outlive their JWT", async (t) => {
   publish("old", "new");
   const server = await serve(t, "--issuers", write("issuers.yaml", "issuers: [{name: test, issuer: test, audience: distlock, keys: keys.json}]"));
@@ -38,17 +45,21 @@ test("a hold, a wait and a watch outlive their JWT", async (t) => {
   const stale = connect(t, server.url, { tokenFile: mount("stale", "old") });
   const [held, blocking] = [await pod.acquire("held"), await rival.acquire("wanted")];
   const { revision } = await rival.get("wanted");
-  const granted = event(pod, "wanted", "granted", revision);
-  const staleWatch = assert.rejects(event(stale, "wanted", "granted", revision), { name: "UnauthenticatedError" });
+  const events = pod.watch("wanted", { fromRevision: revision + 1 });
+  const staleEvents = stale.watch("wanted", { fromRevision: revision + 1 });
   const wait = pod.acquire("wanted", { wait: "10m" });
-  await event(rival, "wanted", "queued", revision);
+  // Both watches must be open before the rotation, because a call fails if its token is revoked in transit.
+  assert.equal((await next(events)).kind, "queued");
+  assert.equal((await next(staleEvents)).kind, "queued");
 
   mount("pod", "new");
   publish("new");
   server.signal("SIGHUP");
-  await staleWatch;
+  await assert.rejects(next(staleEvents), { name: "UnauthenticatedError" });
   await blocking.release();
-  assert.equal((await granted).token, (await wait).token);
+  assert.equal((await next(events)).kind, "ended");
+  const granted = await next(events);
+  assert.deepEqual([granted.kind, granted.token], ["granted", (await wait).token]);
   assert.equal((await pod.get("held")).holders[0].principal, "jwt:test:pod");
   await held.release();
 });
