@@ -156,9 +156,27 @@ func (h *historian) installSnapshot() {
 // compactLogs writes to the log, without touching a lock, until the members have discarded all
 // earlier entries. A member keeps 1 MiB of entries, and discards the rest just after a snapshot.
 func (h *historian) compactLogs(members []*process.Member) {
+	h.growLog(members[0])
+	for range 2 { // the second snapshot shows that the log was compacted after the first
+		before := map[*process.Member][]string{}
+		for _, m := range members {
+			before[m] = snapshotsOf(m)
+		}
+		h.growLog(members[0])
+		for _, m := range members {
+			process.Await(h.T, "a snapshot", func() bool {
+				return slices.ContainsFunc(snapshotsOf(m), func(s string) bool { return !slices.Contains(before[m], s) })
+			})
+		}
+	}
+}
+
+// growLog writes 1.5 MiB to the log, which makes a snapshot due. It stops there, because a member
+// waits before it retries a failed snapshot, and more writes could fill a small disk meanwhile.
+func (h *historian) growLog(m *process.Member) {
 	var bytes atomic.Int64
 	filler := &pb.GrantRequest{Ttl: durationpb.New(time.Hour), Metadata: map[string]string{"filler": strings.Repeat("x", 4000)}}
-	leases, locks := pb.NewLeaseServiceClient(members[0].Connection()), pb.NewLockServiceClient(members[0].Connection())
+	leases, locks := pb.NewLeaseServiceClient(m.Connection()), pb.NewLockServiceClient(m.Connection())
 	defer startGoroutines(h.T, 8, func(ctx context.Context, _ int) {
 		for ctx.Err() == nil {
 			if r, err := leases.Grant(ctx, filler); err == nil {
@@ -168,17 +186,6 @@ func (h *historian) compactLogs(members []*process.Member) {
 		}
 	})()
 	process.Await(h.T, "a longer log", func() bool { return bytes.Load() > 3<<19 })
-	for range 2 { // the second snapshot shows that the log was compacted after the first
-		before := map[*process.Member][]string{}
-		for _, m := range members {
-			before[m] = snapshotsOf(m)
-		}
-		for _, m := range members {
-			process.Await(h.T, "a snapshot", func() bool {
-				return slices.ContainsFunc(snapshotsOf(m), func(s string) bool { return !slices.Contains(before[m], s) })
-			})
-		}
-	}
 }
 
 // fillDisk fills a member's disk until its history or its log fails, and then frees the space.
