@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -22,6 +23,7 @@ import (
 	"github.com/distlock/distlock/internal/featurelevel"
 	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/porttest"
+	"github.com/distlock/distlock/lease/machine"
 	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -33,7 +35,28 @@ func TestRecord(t *testing.T) {
 	if *record == "" {
 		return
 	}
-	level, binary := build.Since(*record)[0].Level, build.Release(t, *record)
+	level := build.Since(*record)[0].Level
+	recordServer(t, *record, func(r *recorder, dir string) {
+		r.fill(filepath.Join(dir, "data", "snapshots"))
+		if level >= featurelevel.Recalls {
+			r.fillNewer()
+		}
+		if level >= featurelevel.HoldLimits {
+			r.fillHoldLimits()
+		}
+		if level >= featurelevel.MinHolds {
+			r.fillMinHolds()
+		}
+		if level >= featurelevel.Unused {
+			r.fillUnused()
+		}
+		r.backUp(filepath.Join(dir, "backup"))
+	})
+	recordServer(t, *record+logSuffix, func(r *recorder, _ string) { r.fillLog() })
+}
+
+// recordServer starts the release, lets fill create its state, and packs its directory and reported state into an archive.
+func recordServer(t *testing.T, archive string, fill func(r *recorder, dir string)) {
 	made := t.TempDir()
 	port, release, err := porttest.Reserve()
 	if err != nil {
@@ -44,36 +67,19 @@ func TestRecord(t *testing.T) {
 	if *record != build.First {
 		args = append(args, "--http-address", "none")
 	}
-	server := exec.Command(binary, args...)
+	server := exec.CommandContext(t.Context(), build.Release(t, *record), args...)
 	server.Stderr = os.Stderr
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
 	r := newRecorder(t, connect(t, "127.0.0.1:"+port))
-	r.fill(filepath.Join(made, "data", "snapshots"))
-	if level >= featurelevel.Recalls {
-		r.fillNewer()
-	}
-	if level >= featurelevel.HoldLimits {
-		r.fillHoldLimits()
-	}
-	if level >= featurelevel.MinHolds {
-		r.fillMinHolds()
-	}
-	if level >= featurelevel.Unused {
-		r.fillUnused()
-	}
+	fill(r, made)
 	state, err := json.Marshal(stateOf(t, r.conn))
-	if err == nil {
-		err = os.WriteFile(filepath.Join(made, "state.json"), state, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.backUp(filepath.Join(made, "backup"))
+	r.check(err)
+	r.check(os.WriteFile(filepath.Join(made, "state.json"), state, 0o600))
 	server.Process.Kill() // a clean shutdown would change the state
 	server.Wait()
-	pack(t, made, filepath.Join("testdata", *record+".tar.gz"))
+	pack(t, made, filepath.Join("testdata", archive+".tar.gz"))
 }
 
 // recorder populates a release's server with state. It uses the gRPC protocol directly, because
@@ -253,6 +259,44 @@ func (r *recorder) fillUnused() {
 	r.wait(r.newRequest("next", names("revoked")))
 	_, err = r.leases.Revoke(r.ctx, &pb.RevokeRequest{LeaseId: h.GetLeaseId(), By: "ops", Reason: "retired"})
 	r.check(err)
+}
+
+// fillLog sends requests whose results depend on the level, and too few to cause a snapshot. It ends with
+// a grant, whose token shows whether a replay has issued the same number of tokens.
+func (r *recorder) fillLog() {
+	// Below level 4, clock 0 releases a hold that was granted before its lock was declared.
+	r.hold(r.newRequest("ann", names("declared")))
+	declared := original.NewDistlockClient(r.conn)
+	_, err := declared.CreateLock(r.ctx, &original.Lock{Key: "declared"})
+	r.check(err)
+	r.wait(r.newRequest("bob", names("declared")))
+	declared.ReleaseLock(r.ctx, &original.Lock{Key: "declared"})
+
+	// Below level 11, holders may disagree about the list of slots.
+	for _, list := range []string{"a,b", "c,d"} {
+		req := shared(2, 0, "pool")
+		req.Metadata = map[string]string{machine.SlotListKey: list}
+		r.locks.Acquire(r.ctx, r.newRequest(list, req))
+	}
+
+	// Levels 15 and 16 each change the order in which a large lease's locks reach their waiters.
+	const holds, locksPerHold = 40, 32
+	lease, err := r.leases.Grant(r.ctx, &pb.GrantRequest{Ttl: durationpb.New(ttl), Owner: "large"})
+	r.check(err)
+	for hold := range holds {
+		req := &pb.AcquireRequest{LeaseId: lease.GetLeaseId(), RequestId: uint64(hold + 1)}
+		for lock := range locksPerHold {
+			req.Names = append(req.Names, fmt.Sprint("large/", hold, "/", lock))
+		}
+		r.hold(req)
+	}
+	for _, hold := range []int{holds / 2, 0, holds - 1} {
+		r.wait(r.newRequest(fmt.Sprint("waiter ", hold), names(fmt.Sprint("large/", hold, "/0"))))
+	}
+	_, err = r.leases.Revoke(r.ctx, &pb.RevokeRequest{LeaseId: lease.GetLeaseId()})
+	r.check(err)
+
+	r.hold(r.newRequest("last", names("last")))
 }
 
 func (r *recorder) backUp(path string) {
