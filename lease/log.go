@@ -70,10 +70,10 @@ type Member struct {
 	Version       string // its build version; "" while the member is unreachable
 	Policy        string // its policy's hash; "" without a policy
 	// SyncTime is how long its disk took for the latest sync, or has taken for the one in progress
-	// if that is longer. It is 0 while the member is unreachable, and for builds that do not report it.
+	// if that is longer. It is 0 while the member is unreachable.
 	SyncTime time.Duration
 	// Settings holds, by flag name, what should be equal on all members. It is empty while the member
-	// is unreachable, and for builds that do not report it.
+	// is unreachable.
 	Settings map[string]Setting
 	Trouble  string // why this node cannot reach it; "" if it can
 }

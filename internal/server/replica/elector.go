@@ -222,7 +222,7 @@ func (e *elector) readyVoters(all []raft.Server, answers map[raft.ServerID]*peer
 // losesTieTo orders this node and a member with an equally long log. An election waits for the winner's disk four times.
 func (e *elector) losesTieTo(member raft.ServerID, syncTime time.Duration) bool {
 	own := e.disk.SyncTime()
-	if syncTime > 0 && isMuchSlower(max(own, syncTime), min(own, syncTime)) { // older builds report 0
+	if isMuchSlower(max(own, syncTime), min(own, syncTime)) {
 		return syncTime < own
 	}
 	return member < e.self

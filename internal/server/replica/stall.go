@@ -120,9 +120,7 @@ func (w *stallWatch) awaitSync(relay, member peer.Endpoint) (*peerpb.AboutRespon
 		switch {
 		case syncTime > limit:
 			return nil, errNoSync
-		case syncTime > 0 && !about.GetWriting():
-			return about, nil
-		case syncTime == 0 && about.GetLastIndex() >= w.raft.LastIndex(): // an older build, which has stored what hangs here
+		case !about.GetWriting():
 			return about, nil
 		case time.Now().After(deadline), !w.life.sleep(diskCheckInterval / 10):
 			return nil, errNoSync

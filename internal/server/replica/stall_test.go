@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -77,42 +76,6 @@ func TestHungLeaderYieldsToSlowDisks(t *testing.T) {
 			}
 			s.hang(old)
 			s.awaitCommit(2*time.Second+10*followers[len(followers)/2], old)
-		})
-	}
-}
-
-// olderBuild answers like a build that does not measure its disk, relay requests or name its successor.
-func olderBuild(cfg *Config) {
-	cfg.wrapService = func(s peerpb.PeerServiceServer) peerpb.PeerServiceServer { return olderService{s} }
-}
-
-type olderService struct{ peerpb.PeerServiceServer }
-
-func (s olderService) About(ctx context.Context, _ *peerpb.AboutRequest) (*peerpb.AboutResponse, error) {
-	about, err := s.PeerServiceServer.About(ctx, &peerpb.AboutRequest{})
-	about.SyncNanos, about.Writing, about.Successor = 0, false, nil
-	return about, err
-}
-
-func TestHungLeaderWithOlderFollowers(t *testing.T) {
-	for _, followers := range []time.Duration{fastSync, hangs} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newDiskScene(t, 3)
-			old, term := s.leader(), s.term()
-			for _, id := range s.others(old) {
-				cfg := s.kill(s.nodes[id])
-				olderBuild(&cfg)
-				s.restart(cfg)
-				s.waitConverged(old)
-			}
-			s.setAll(followers)
-			s.hang(old)
-			if followers == hangs {
-				time.Sleep(10 * time.Second)
-				s.wantElections(term, 0)
-			} else {
-				s.awaitCommit(2*time.Second, old)
-			}
 		})
 	}
 }
@@ -319,8 +282,6 @@ func TestRankSuccessors(t *testing.T) {
 		"a much faster disk before a longer log": {member{5, 100, 400 * ms}, member{5, 99, 2 * ms}, "ba"},
 		"a fast disk that lags does not count":   {member{5, 89, 2 * ms}, member{5, 100, 400 * ms}, "b"},
 		"an earlier term does not count":         {member{4, 100, 2 * ms}, member{6, 100, 400 * ms}, "b"},
-		"an older build behind a fast disk":      {member{5, 100, 0}, member{5, 100, 2 * ms}, "ba"},
-		"an older build ahead of a slow disk":    {member{5, 100, 400 * ms}, member{5, 100, 0}, "ba"},
 	} {
 		answers := make(map[raft.ServerID]*peerpb.AboutResponse)
 		for id, m := range map[raft.ServerID]member{"a": row.a, "b": row.b} {

@@ -33,8 +33,7 @@ func rankSuccessors(voters []raft.Server, answers map[raft.ServerID]*peerpb.Abou
 	if len(ranked) == 0 {
 		return nil
 	}
-	// Older builds do not measure their disks. They rank behind a fast disk and ahead of a slow one.
-	syncTime := func(s raft.Server) time.Duration { return cmp.Or(syncTimeOf(answers[s.ID]), slowSync) }
+	syncTime := func(s raft.Server) time.Duration { return syncTimeOf(answers[s.ID]) }
 	bySyncTime := func(a, b raft.Server) int { return cmp.Compare(syncTime(a), syncTime(b)) }
 	slices.SortStableFunc(ranked, bySyncTime)
 	fast := 1

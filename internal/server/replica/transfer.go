@@ -173,7 +173,7 @@ func (in *inbox) takeOver(request *raft.TimeoutNowRequest) (any, error) {
 	switch {
 	case node.retired.Load():
 		return nil, errStoppingSuccessor
-	case err != nil || about.Successor == nil: // it is silent, or runs an older build
+	case err != nil:
 		if _, leader := node.raft.LeaderWithID(); leader != sender.ID {
 			return nil, errObsolete
 		}

@@ -54,7 +54,7 @@ func TestFormerLeaderCommitsOnlyComparedEntries(t *testing.T) {
 	})
 }
 
-// TestMessagesAreLimitedBeforeSending checks what protects a follower that runs an older build.
+// TestMessagesAreLimitedBeforeSending checks the commit index and the term of a message that is cut.
 func TestMessagesAreLimitedBeforeSending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -74,32 +74,24 @@ func TestMessagesAreLimitedBeforeSending(t *testing.T) {
 
 // TestLateTimeoutNowIsIgnored delivers the message of a transfer that its sender has given up.
 func TestLateTimeoutNowIsIgnored(t *testing.T) {
-	for name, alter := range map[string]func(*Config){"this build": nil, "an older build": olderBuild} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 3, alter)
-				l := c.leader()
-				c.waitConverged(l)
-				term, follower := l.Term(), c.nodes[c.others(l)[0]]
-				pairs := [][2]*node{{follower, l}, {c.third(l, follower), follower}} // from former leaders
-				if alter == nil {
-					pairs = append(pairs, [2]*node{l, follower})
-				}
-				for _, pair := range pairs {
-					from, to := pair[0], pair[1]
-					request := &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}
-					err := from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), request, &raft.TimeoutNowResponse{})
-					if err == nil || err.Error() != errObsolete.Error() { // raft transmits only the text
-						t.Errorf("TimeoutNow from %s to %s = %v, want %v", from.nodeID, to.nodeID, err, errObsolete)
-					}
-					time.Sleep(time.Second)
-					if !l.leadsIn(term) {
-						t.Fatalf("a late TimeoutNow from %s to %s has deposed %s", from.nodeID, to.nodeID, l.nodeID)
-					}
-				}
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		l := c.leader()
+		c.waitConverged(l)
+		term, follower := l.Term(), c.nodes[c.others(l)[0]]
+		for _, pair := range [][2]*node{{follower, l}, {c.third(l, follower), follower}, {l, follower}} {
+			from, to := pair[0], pair[1]
+			request := &raft.TimeoutNowRequest{RPCHeader: from.rpcHeader()}
+			err := from.transport.NetworkTransport.TimeoutNow(to.self, to.target(), request, &raft.TimeoutNowResponse{})
+			if err == nil || err.Error() != errObsolete.Error() { // raft transmits only the text
+				t.Errorf("TimeoutNow from %s to %s = %v, want %v", from.nodeID, to.nodeID, err, errObsolete)
+			}
+			time.Sleep(time.Second)
+			if !l.leadsIn(term) {
+				t.Fatalf("a late TimeoutNow from %s to %s has deposed %s", from.nodeID, to.nodeID, l.nodeID)
+			}
+		}
+	})
 }
 
 // TestStoppedLeaderRetriesWithPauses closes a leader during a transfer, while its disk blocks raft's loop. The
