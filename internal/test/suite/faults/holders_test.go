@@ -34,7 +34,7 @@ func TestHoldersKeepTheirLocks(t *testing.T) {
 		}
 		g := process.NewGroupOf(t, size, nil).UseSlowDisks().Start() // no proxies, which would hide a closed port
 		g.AwaitVoters(g.Leader(), size)
-		x.add(startHolders(t, g.Endpoints(), 50))
+		x.add(startHolders(t, g.Endpoints(), 50, holderTTL))
 		if x.seed%3 != 0 {
 			x.add(startGrants(t, g.Endpoints()))
 		}
@@ -100,15 +100,15 @@ func survivableFaults(g *process.Group) []fault {
 
 // startHolders starts n clients that hold one lock each. The test fails as soon as one reports a loss, or if the
 // servers no longer have its hold at the end.
-func startHolders(t *testing.T, endpoints []string, n int) workload {
+func startHolders(t *testing.T, endpoints []string, n int, ttl time.Duration) workload {
 	var locks []*client.Lock
 	for i := range n {
-		lock, err := process.NewClient(t, endpoints).Acquire(t.Context(), fmt.Sprint("holders/", i), client.TTL(holderTTL))
+		lock, err := process.NewClient(t, endpoints).Acquire(t.Context(), fmt.Sprint("holders/", i), client.TTL(ttl))
 		if err != nil {
 			t.Fatal(err)
 		}
 		locks = append(locks, lock)
-		time.Sleep(holderTTL / 3 / time.Duration(n)) // so that a fault hits some holders just before a renewal
+		time.Sleep(ttl / 3 / time.Duration(n)) // so that a fault hits some holders just before a renewal
 	}
 	stop := startGoroutines(t, n, func(ctx context.Context, i int) {
 		select {
@@ -118,12 +118,15 @@ func startHolders(t *testing.T, endpoints []string, n int) workload {
 		}
 	})
 	return workload{name: "holders", finish: func() {
-		defer stop()
+		stop()
 		c := process.UntimedClient(t, endpoints...)
 		for _, lock := range locks {
 			check, err := c.CheckToken(t.Context(), lock.Name(), lock.Token())
 			if err != nil || !check.Live {
 				t.Errorf("check of %s = %+v, %v; want it held", lock.Name(), check, err)
+			}
+			if err := lock.Release(t.Context()); err != nil {
+				t.Errorf("release of %s = %v, want it held until then", lock.Name(), err)
 			}
 		}
 	}}
