@@ -170,7 +170,7 @@ func TestVictimsCleanUp(t *testing.T) {
 			defer func() { <-turn }()
 			err := invoke(ctx, method, req, reply, cc, opts...)
 			if r, ok := req.(interface{ GetLeaseId() uint64 }); ok && err == nil {
-				return errors.Join(s.victim.Admin().RevokeOwn(ctx, r.GetLeaseId()), s.victim.Admin().Revoke(ctx, r.GetLeaseId(), "ops"))
+				return errors.Join(s.victim.Admin().RevokeOwn(ctx, r.GetLeaseId()), s.victim.Admin().RevokeLease(ctx, r.GetLeaseId(), client.RevokeRequest{By: "ops"}))
 			}
 			return err
 		}

@@ -43,7 +43,7 @@ func (w *world) hold(name string, opts ...client.AcquireOption) *client.Lock {
 // breakLock force-releases a lock, and waits until its holder is notified.
 func (w *world) breakLock(name string) {
 	w.t.Helper()
-	w.check(w.other.Admin().ForceRelease(w.t.Context(), name, 0, ""))
+	w.check(w.other.Admin().Break(w.t.Context(), name, client.BreakRequest{}))
 	synctest.Wait()
 }
 

@@ -91,7 +91,7 @@ func checkStatusIsFromN3(t *testing.T, servers []statusStub) {
 func TestTokenlessBreakIsNotRetried(t *testing.T) {
 	for what, ask := range map[string]func(context.Context, *client.Client, fence.Token) error{
 		"force": func(ctx context.Context, c *client.Client, token fence.Token) error {
-			return c.Admin().ForceRelease(ctx, "a", token, "")
+			return c.Admin().Break(ctx, "a", client.BreakRequest{Token: token})
 		},
 		"recall": func(ctx context.Context, c *client.Client, token fence.Token) error {
 			return c.Recall(ctx, "a", client.RecallRequest{Token: token, Within: time.Minute})
@@ -162,7 +162,7 @@ func TestTokenlessBreakFailsOverIfUnsent(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			if err := c.Admin().ForceRelease(t.Context(), "a", 0, ""); !errors.Is(err, client.ErrNotHeld) {
+			if err := c.Admin().Break(t.Context(), "a", client.BreakRequest{}); !errors.Is(err, client.ErrNotHeld) {
 				t.Errorf("unary %v: %v", unary, err)
 			}
 		}

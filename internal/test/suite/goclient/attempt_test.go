@@ -37,7 +37,7 @@ func TestAcquireStopsWithLostLockContext(t *testing.T) {
 			ended <- err
 		}()
 		synctest.Wait()
-		if err := other.Admin().ForceRelease(t.Context(), "outer", outer.Token(), ""); err != nil {
+		if err := other.Admin().Break(t.Context(), "outer", client.BreakRequest{Token: outer.Token()}); err != nil {
 			t.Fatal(err)
 		}
 		select {

@@ -149,13 +149,13 @@ func TestReleaseWaitsWithAnyContext(t *testing.T) {
 		"RevokeOwn": func(ctx context.Context, c *client.Client, lease *client.Lease, _ *client.Lock) error {
 			return c.Admin().RevokeOwn(ctx, lease.ID())
 		},
-		"Admin.Release": func(ctx context.Context, c *client.Client, _ *client.Lease, l *client.Lock) error {
-			return c.Admin().Release(ctx, l.Name(), l.Token())
+		"ReleaseWithOutcome": func(ctx context.Context, c *client.Client, _ *client.Lease, l *client.Lock) error {
+			return c.Admin().ReleaseWithOutcome(ctx, l.Name(), l.Token())
 		},
 	}
 	for method, release := range releases {
 		for _, isDerived := range []bool{false, true} {
-			if isDerived && (method == "RevokeOwn" || method == "Admin.Release") {
+			if isDerived && (method == "RevokeOwn" || method == "ReleaseWithOutcome") {
 				continue // these do not know the handle
 			}
 			runDistantScene(t, time.Millisecond, func(s *distantScene) {
@@ -239,7 +239,7 @@ func TestCommandWithADoneContextDoesNothing(t *testing.T) {
 		l := acquire(s.T, c, "a")
 		for method, err := range map[string]error{
 			"Break":    c.Admin().Break(done, "a", client.BreakRequest{}),
-			"Revoke":   c.Admin().Revoke(done, l.LeaseID(), "test"),
+			"Revoke":   c.Admin().RevokeLease(done, l.LeaseID(), client.RevokeRequest{By: "test"}),
 			"Recall":   c.Recall(done, "a", client.RecallRequest{}),
 			"SetValue": l.SetValue(done, "v"),
 		} {

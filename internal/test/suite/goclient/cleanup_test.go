@@ -19,7 +19,7 @@ import (
 // leases returns the number of leases on the server.
 func leases(t *testing.T, c *client.Client) (n int) {
 	t.Helper()
-	for _, err := range c.Admin().Leases(t.Context()) {
+	for _, err := range c.Admin().LeasesOf(t.Context(), "", "") {
 		if err != nil {
 			t.Fatal(err)
 		}

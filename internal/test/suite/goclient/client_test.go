@@ -257,7 +257,7 @@ func TestLossHasAReason(t *testing.T) {
 		s := clienttest.StartInBubble(t)
 		c, ops := s.Client(t), s.Client(t, client.WithOwner("ops"))
 		lock := acquire(t, c, "a", client.TTL(3*time.Second))
-		if err := ops.Admin().ForceRelease(t.Context(), "a", 0, ""); err != nil {
+		if err := ops.Admin().Break(t.Context(), "a", client.BreakRequest{}); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
@@ -269,7 +269,7 @@ func TestLossHasAReason(t *testing.T) {
 			t.Fatal("releasing a lost lock returned no error")
 		}
 		lock = acquire(t, c, "a", client.TTL(3*time.Second))
-		if err := ops.Admin().Revoke(t.Context(), lock.LeaseID(), "them"); err != nil {
+		if err := ops.Admin().RevokeLease(t.Context(), lock.LeaseID(), client.RevokeRequest{By: "them"}); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
@@ -278,7 +278,7 @@ func TestLossHasAReason(t *testing.T) {
 		}
 		// An admin release of a lost token reports the cause and the current holder.
 		now := acquire(t, c, "a")
-		err = c.Admin().Release(t.Context(), "a", lock.Token())
+		err = c.Admin().ReleaseWithOutcome(t.Context(), "a", lock.Token())
 		var e *client.Error
 		if !errors.Is(err, client.ErrNotHeld) || !errors.As(err, &e) || e.Cause != client.CauseRevoked ||
 			e.CurrentToken != now.Token() || !e.GrantedSince {
@@ -304,7 +304,7 @@ func TestLocksUnderALease(t *testing.T) {
 			t.Fatal(b, err)
 		}
 		// The client notices a force-release of one lock even though the lease stays alive.
-		if err := ops.Admin().ForceRelease(t.Context(), "a", 0, ""); err != nil {
+		if err := ops.Admin().Break(t.Context(), "a", client.BreakRequest{}); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)
@@ -425,7 +425,7 @@ func TestListLeasesWatchCheck(t *testing.T) {
 			count++
 		}
 		leases := 0
-		for _, err := range c.Admin().Leases(t.Context()) {
+		for _, err := range c.Admin().LeasesOf(t.Context(), "", "") {
 			if err != nil {
 				t.Fatal(err)
 			}

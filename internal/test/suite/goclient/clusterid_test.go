@@ -191,7 +191,7 @@ func TestCallsByNameFollowClusterChange(t *testing.T) {
 				return err
 			},
 			"ForceRelease": func(c *client.Client, l *client.Lock) error {
-				return c.Admin().ForceRelease(t.Context(), l.Name(), 0, "")
+				return c.Admin().Break(t.Context(), l.Name(), client.BreakRequest{})
 			},
 			"Recall": func(c *client.Client, l *client.Lock) error {
 				return c.Recall(t.Context(), l.Name(), client.RecallRequest{})

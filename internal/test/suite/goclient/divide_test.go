@@ -334,7 +334,7 @@ func TestDivideLendsItem(t *testing.T) {
 			s.Error("the item moved before its function had saved its progress")
 		}
 		time.Sleep(time.Minute)
-		if err := s.operator.Admin().Revoke(s.Context(), borrowed.LeaseID(), "operator"); err != nil {
+		if err := s.operator.Admin().RevokeLease(s.Context(), borrowed.LeaseID(), client.RevokeRequest{By: "operator"}); err != nil {
 			s.Fatal(err)
 		}
 		s.wantEven(61*time.Second, 1, 1)
@@ -363,7 +363,7 @@ func TestDivideRepairsBrokenLocks(t *testing.T) {
 		s.wantEven(4*time.Second, 1, 4)
 		locks, _, _ := s.operator.ListAll(s.Context(), "g/")
 		for _, k := range locks[3:] { // an item, and the membership
-			if err := s.operator.Admin().ForceRelease(s.Context(), k.Name, 0, "operator"); err != nil {
+			if err := s.operator.Admin().Break(s.Context(), k.Name, client.BreakRequest{By: "operator"}); err != nil {
 				s.Fatal(err)
 			}
 		}
@@ -423,7 +423,7 @@ func TestDivideWaitsForStuckFunction(t *testing.T) {
 		if got := s.errorsOf("000"); len(got) != 1 || !errors.Is(got[0], client.ErrItemStuck) {
 			s.Errorf("errors = %v, want ErrItemStuck", got)
 		}
-		if err := s.operator.Admin().ForceRelease(s.Context(), "g/items/000", 0, "operator"); err != nil {
+		if err := s.operator.Admin().Break(s.Context(), "g/items/000", client.BreakRequest{By: "operator"}); err != nil {
 			s.Error(err)
 		}
 		time.Sleep(time.Minute)
@@ -489,7 +489,7 @@ func TestDivideRestartsStuckItemAfterLoss(t *testing.T) {
 		var calls atomic.Int64
 		s.start(s.items, func(context.Context, string, *client.Lock) error { calls.Add(1); <-s.Context().Done(); return nil })
 		time.Sleep(4 * time.Second)
-		if err := s.operator.Admin().ForceRelease(s.Context(), "g/items/000", 0, "operator"); err != nil {
+		if err := s.operator.Admin().Break(s.Context(), "g/items/000", client.BreakRequest{By: "operator"}); err != nil {
 			s.Error(err)
 		}
 		time.Sleep(11 * time.Second)

@@ -54,7 +54,7 @@ func TestDoReportsALossDespiteSuccess(t *testing.T) {
 			if err := c.Do(ctx, "job", nil, client.Wait(0)); !errors.Is(err, client.ErrNotAcquired) {
 				t.Errorf("Do on a held lock = %v, want ErrNotAcquired", err)
 			}
-			if err := c.Admin().ForceRelease(t.Context(), "job", 0, "ann"); err != nil {
+			if err := c.Admin().Break(t.Context(), "job", client.BreakRequest{By: "ann"}); err != nil {
 				t.Fatal(err)
 			}
 			<-ctx.Done()

@@ -107,7 +107,7 @@ func TestDoubtEndsInLoss(t *testing.T) {
 			return s.address
 		}, client.CauseExpired},
 		"a break": {func(s *outageScene) string {
-			if err := s.operator.Admin().ForceRelease(s.Context(), "job", 0, "operator"); err != nil {
+			if err := s.operator.Admin().Break(s.Context(), "job", client.BreakRequest{By: "operator"}); err != nil {
 				s.Fatal(err)
 			}
 			return s.address

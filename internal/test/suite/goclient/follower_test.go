@@ -346,7 +346,7 @@ func TestWaiterMovesToLeader(t *testing.T) {
 		}), h.members[1].address)
 		time.AfterFunc(time.Second, func() { held.Release(t.Context()) })
 		lock := acquire(t, c.Client, "a")
-		if err := holder.Admin().ForceRelease(t.Context(), "a", lock.Token(), "test"); err != nil {
+		if err := holder.Admin().Break(t.Context(), "a", client.BreakRequest{Token: lock.Token(), By: "test"}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(50 * time.Millisecond)

@@ -77,7 +77,7 @@ func TestLeaseInDoubtLearnsOfEveryBreak(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.startServer()
 		for _, l := range locks[1:] {
-			if err := s.operator.Admin().ForceRelease(s.Context(), l.Name(), 0, "operator"); err != nil {
+			if err := s.operator.Admin().Break(s.Context(), l.Name(), client.BreakRequest{By: "operator"}); err != nil {
 				s.Fatal(err)
 			}
 		}

@@ -58,7 +58,7 @@ func TestReleaseByAnotherClientIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, l := range []*client.Lock{under, acquire(t, c, "own", client.TTL(time.Hour))} {
-			if err := other.Admin().Release(t.Context(), l.Name(), l.Token()); err != nil {
+			if err := other.Admin().ReleaseWithOutcome(t.Context(), l.Name(), l.Token()); err != nil {
 				t.Fatal(err)
 			}
 			elapsed.AtMost(t, 0, "reporting the release", func() {

@@ -33,11 +33,11 @@ func TestLossIsPushed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := ops.Admin().Revoke(t.Context(), revoked.LeaseID(), "them"); err != nil {
+		if err := ops.Admin().RevokeLease(t.Context(), revoked.LeaseID(), client.RevokeRequest{By: "them"}); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"forced", "under"} {
-			if err := ops.Admin().ForceRelease(t.Context(), name, 0, "ops"); err != nil {
+			if err := ops.Admin().Break(t.Context(), name, client.BreakRequest{By: "ops"}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -138,8 +138,9 @@ func TestInvalidTextFailsOnlyItsCall(t *testing.T) {
 		_, grant := c.Admin().Grant(t.Context(), time.Minute, client.Owner("\xff"))
 		_, large := c.Admin().Grant(t.Context(), time.Minute, client.Metadata(map[string]string{"k": strings.Repeat("x", 2<<20)}))
 		for what, err := range map[string]error{
-			"release": c.Admin().Release(t.Context(), "\xff", 1), "check": check, "grant": grant, "a large grant": large,
-			"force-release": c.Admin().ForceRelease(t.Context(), "a", 1, "\xff"), "revoke": c.Admin().Revoke(t.Context(), 1, "\xff"),
+			"release": c.Admin().ReleaseWithOutcome(t.Context(), "\xff", 1), "check": check, "grant": grant, "a large grant": large,
+			"force-release": c.Admin().Break(t.Context(), "a", client.BreakRequest{Token: 1, By: "\xff"}),
+			"revoke":        c.Admin().RevokeLease(t.Context(), 1, client.RevokeRequest{By: "\xff"}),
 		} {
 			if !errors.Is(err, client.ErrInvalid) {
 				t.Errorf("%s: %v", what, err)
@@ -172,7 +173,7 @@ func TestUnary(t *testing.T) {
 		if err := lock.Err(); err != nil {
 			t.Fatal(err)
 		}
-		if err := ops.Admin().ForceRelease(t.Context(), "a", 0, "ops"); err != nil {
+		if err := ops.Admin().Break(t.Context(), "a", client.BreakRequest{By: "ops"}); err != nil {
 			t.Fatal(err)
 		}
 		s.Advance(2 * time.Second)

@@ -35,7 +35,7 @@ func TestElectWarnsOfStuckLeader(t *testing.T) {
 					return nil
 				}
 				if c.isLost {
-					locks.Admin().ForceRelease(t.Context(), "a", 0, "operator")
+					locks.Admin().Break(t.Context(), "a", client.BreakRequest{By: "operator"})
 					<-ctx.Done()
 				}
 				time.Sleep(c.lingers)
