@@ -305,9 +305,9 @@ func (c *Crowd) release(r *rand.Rand, l *client.Lock) {
 	}
 	if strings.HasPrefix(l.Name(), "op/") && r.IntN(2) == 0 {
 		if r.IntN(2) == 0 {
-			c.currentClient().Admin().ForceRelease(ctx, l.Name(), l.Token(), "operator")
+			c.currentClient().Admin().Break(ctx, l.Name(), client.BreakRequest{Token: l.Token(), By: "operator"})
 		} else {
-			c.currentClient().Admin().Release(ctx, l.Name(), l.Token())
+			c.currentClient().Admin().ReleaseWithOutcome(ctx, l.Name(), l.Token())
 		}
 	}
 	l.Release(ctx)

@@ -95,7 +95,7 @@ func handleClientRequest(ctx context.Context, srv *process.Server, c *client.Cli
 	case "release":
 		var token fence.Token
 		fmt.Sscan(words[2], &token)
-		return "ok", c.Admin().Release(ctx, words[1], token)
+		return "ok", c.Admin().ReleaseWithOutcome(ctx, words[1], token)
 	case "held":
 		if lock, err := c.TryAcquire(ctx, words[1]); err == nil {
 			return "", fmt.Errorf("our client got token %d of a lock that an original client holds", lock.Token())

@@ -71,7 +71,7 @@ func (f *fixture) testSnippet(program string) {
 	f.succeeds(blocks["install"])
 	pay("a current pass after an error", "ok")
 
-	check(f.T, f.locks.Admin().ForceRelease(f.Context(), "billing", 0, "test"))
+	check(f.T, f.locks.Admin().Break(f.Context(), "billing", client.BreakRequest{By: "test"}))
 	successor, err := f.locks.Acquire(f.Context(), "billing")
 	check(f.T, err)
 	f.exec("SELECT distlock.distlock_admit('billing', $1, $1)", successor.Token())

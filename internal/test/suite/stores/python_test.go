@@ -59,7 +59,7 @@ func contend(t *testing.T, address, name string) (acquire func() fence.Pass, for
 		return l.Pass()
 	}
 	forceRelease = func() {
-		if err := locks.Admin().ForceRelease(t.Context(), name, 0, ""); err != nil {
+		if err := locks.Admin().Break(t.Context(), name, client.BreakRequest{}); err != nil {
 			t.Fatal(err)
 		}
 	}

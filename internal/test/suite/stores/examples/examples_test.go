@@ -119,7 +119,7 @@ func TestJobResumesFromCheckpoint(t *testing.T) {
 	first.await("saved batch 2")
 	second := job(endless)
 	second.await("waiting for the lock")
-	check(t, srv.locks.Admin().ForceRelease(t.Context(), "sum", 0, "operator"))
+	check(t, srv.locks.Admin().Break(t.Context(), "sum", client.BreakRequest{By: "operator"}))
 	saved := lastBatch(t, first.exits(1))
 	if got := second.await(`starting after batch (\d+)`)[1]; got != strconv.Itoa(saved) {
 		t.Errorf("the second instance started after batch %s, want %d", got, saved)
@@ -127,7 +127,7 @@ func TestJobResumesFromCheckpoint(t *testing.T) {
 
 	// Without a successor, only the lost lock can stop the second instance.
 	second.await("saved batch")
-	check(t, srv.locks.Admin().ForceRelease(t.Context(), "sum", 0, "operator"))
+	check(t, srv.locks.Admin().Break(t.Context(), "sum", client.BreakRequest{By: "operator"}))
 	second.await("stopped: .*operator")
 	n := lastBatch(t, second.exits(1)) + 1
 	third := job(n)

@@ -52,7 +52,7 @@ func (s *Server) CheckBroken(t *testing.T, e Example) {
 	t.Helper()
 	r := s.startAndFreezeHolder(t, e)
 	defer r.kill()
-	check(t, s.Locks.Admin().ForceRelease(t.Context(), e.Lock, 0, "operator"))
+	check(t, s.Locks.Admin().Break(t.Context(), e.Lock, client.BreakRequest{By: "operator"}))
 	next := s.acquire(t, e.Lock)
 	defer next.Release(t.Context())
 	if e.Working != "" {
@@ -171,10 +171,10 @@ func (r *run) isFrozen() bool {
 func (r *run) kill() {
 	r.signal(syscall.SIGKILL)
 	<-r.exited
-	for lease, err := range r.locks.Leases(r.t.Context()) {
+	for lease, err := range r.locks.Admin().LeasesOf(r.t.Context(), "", "") {
 		check(r.t, err)
 		if lease.Owner != operator {
-			_ = r.locks.Revoke(r.t.Context(), lease.ID, operator) // the lease may have ended with its connection
+			_ = r.locks.Admin().RevokeLease(r.t.Context(), lease.ID, client.RevokeRequest{By: operator}) // the lease may have ended with its connection
 		}
 	}
 }
