@@ -424,8 +424,6 @@ func (r *Report) reportUnseen(servers map[string]*Server) {
 		switch why {
 		case Denied:
 			r.add(Unseen, Cluster, "rights", "use credentials with the admin verb: "+credentialSources, "you do not have permission to see %s", what+nodes)
-		case OlderVersion:
-			r.add(Unseen, Cluster, "version", "upgrade it", "an older server version does not report %s", what+nodes)
 		default:
 			r.add(Unseen, Cluster, "health", "try again with a longer --timeout", "got no response about %s", what+nodes)
 		}

@@ -260,7 +260,7 @@ func TestDiagnose(t *testing.T) {
 				s.Health, s.Unseen = nil, Denied
 			}
 		}, []string{"unseen cluster rights n1, n2, n3"}},
-		"an older server": {func(r *Report) { r.Servers[1].Health, r.Servers[1].Unseen = nil, OlderVersion }, []string{"unseen cluster version n2"}},
+		"an older server": {func(r *Report) { r.Servers[1].Health, r.Servers[1].Unseen = nil, OlderVersion }, []string{"unseen cluster health n2"}},
 		"the grace period after a restore": {func(r *Report) {
 			for _, s := range r.Servers {
 				s.Status.Restored = &client.Restored{GraceRemaining: 90 * time.Second}
