@@ -14,7 +14,7 @@ from unittest import mock
 import pytest
 
 import distlock
-from distlock import calls, history
+from distlock import history
 from distlock.proto import v1_pb2 as pb
 from distlock.testing import serve
 
@@ -163,12 +163,6 @@ def test_in_memory_server_has_no_history(distlock_server: str) -> None:
     with distlock.Client(distlock_server) as client, pytest.raises(distlock.NoHistoryError, match="--in-memory") as raised:
         client.history("a")
     assert raised.value.reason == "NO_HISTORY"
-
-
-def test_older_server_needs_an_upgrade(client: distlock.Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(calls.METHODS, pb.HistoryRequest, ("/distlock.v1.LockService/Missing", pb.HistoryResponse))
-    with pytest.raises(distlock.LevelTooLowError, match="upgrade it"):
-        client.history("a")
 
 
 def test_stale_sets_the_consistency(client: distlock.Client) -> None:

@@ -6,7 +6,7 @@ from typing import Any, Iterable, List, Optional, Tuple, Union
 
 from . import validate
 from .core import PAGE, Core
-from .errors import DistlockError, LevelTooLowError, cause_name
+from .errors import cause_name
 from .proto import v1_pb2 as pb
 
 When = Union[datetime, timedelta]  # a timedelta means that long ago
@@ -118,12 +118,7 @@ async def _read(core: Core, request: pb.HistoryRequest, limit: Optional[int], st
     gaps: Tuple[HistoryGap, ...] = ()
     while True:
         request.page_size = PAGE if limit is None else min(PAGE, limit - len(entries))
-        try:
-            page: pb.HistoryResponse = await core.call(request)
-        except DistlockError as e:
-            if e.reason == "UNIMPLEMENTED":
-                raise LevelTooLowError("the server or its leader is too old to keep a lock history; upgrade it", "LEVEL_TOO_LOW") from None
-            raise
+        page: pb.HistoryResponse = await core.call(request)
         entries.extend(map(_entry, page.entries))
         gaps = _merge([*gaps, *map(_gap, page.gaps)])
         if not page.next_page_token or len(entries) == limit:
