@@ -96,7 +96,7 @@ async function mayRead(servers: Servers, name: string, options: RetryOptions): P
     const { body } = await servers.call<Identity>("cluster/who-am-i", () => ({}), { ...options, onFailure });
     return body.allowed.some((rule) => rule.verb === "read" && (rule.prefix ? name.startsWith(rule.name) : name === rule.name));
   } catch (error) {
-    if (isDefinite(error) || error instanceof Transient) return true; // such as an older server
+    if (isDefinite(error) || error instanceof Transient) return true; // such as a proxy without that route
     throw error;
   }
 }

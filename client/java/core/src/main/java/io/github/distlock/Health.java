@@ -152,7 +152,7 @@ final class Health {
     }
 
     private void runCheck(long began) {
-        boolean answered = true; // any response counts, because a proxy or an older server may reject the request
+        boolean answered = true; // any response counts, because a proxy may reject the request
         boolean misrouted = false;
         try {
             route.endpoint.exchange("cluster/who-am-i", Map.of(), "");
