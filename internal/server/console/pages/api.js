@@ -30,8 +30,6 @@ export class Failure extends Error {
   }
   /** Whether signing in as another principal may help. */
   get denied() { return this.status === 401 || this.status === 403; }
-  /** Whether the server is too old for the call: an older server has no such path, and an older leader no such method. */
-  get unsupported() { return this.status === 404 || this.status === 501; }
   /** Whether a retry may succeed, for example when the server is unreachable or there is no leader. */
   get retryable() { return this.status === 0 || this.status >= 500 || this.status === 429; }
 }

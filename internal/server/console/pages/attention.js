@@ -27,8 +27,7 @@ function cannotCheck({ pulse }, verdicts) {
 }
 
 /** @type {(failure: import('./api.js').Failure) => string} */
-const explain = failure => failure.unsupported ? 'This server or its leader is too old to check expectations. Upgrade all members.'
-  : `Failed to check the expectations: ${failure.message}.`;
+const explain = failure => `Failed to check the expectations: ${failure.message}.`;
 
 /** @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
 const areCurrent = (app, verdicts) => !cannotCheck(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;

@@ -12,7 +12,7 @@ export function setOutage(isShown) { isOutage = isShown; }
 /** Whether there is a failure that the banner does not explain. @type {(failure: ?Failure) => boolean} */
 export function isUnannounced(failure) {
   if (!failure) return false;
-  if (isOutage && failure.retryable && !failure.unsupported) announced.add(failure);
+  if (isOutage && failure.retryable) announced.add(failure);
   return !announced.has(failure);
 }
 

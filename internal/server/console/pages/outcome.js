@@ -39,9 +39,8 @@ export function describeRun({ owner, principal, grantedAt, endedAt }) {
  * Returns a lock's last hold, success and failure, or null if the server cannot tell. The timeline then says why.
  * @type {(name: string) => Promise<?{entries: Entry[], since: string}>}
  */
-export async function latestHolds(name) {
-  const page = await read('locks/history', { name, filter: 'latest' }).catch(() => null);
-  return page?.filter === 'latest' ? page : null; // an older leader ignores the filter
+export function latestHolds(name) {
+  return read('locks/history', { name, filter: 'latest' }).catch(() => null);
 }
 
 /**

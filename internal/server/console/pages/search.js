@@ -1,6 +1,6 @@
 // The search in the history, which adds finished locks to the lock list.
 
-import { Failure, read, serverNow } from './api.js';
+import { read, serverNow } from './api.js';
 import { bdi, h } from './dom.js';
 import { foldResults } from './fold.js';
 import { ago, command, count, localTime, milliseconds, plural } from './format.js';
@@ -33,7 +33,7 @@ export class HistorySearch {
   #entries;
   /** @type {?Result} */
   #result = null;
-  /** @type {?Failure} */
+  /** @type {?import('./api.js').Failure} */
   #failure = null;
   #steps = 1;
   #reached = ''; // the last name that an unfinished search has read
@@ -69,7 +69,7 @@ export class HistorySearch {
     if (isOutdated && !document.hidden && performance.now() >= this.#nextRefresh) this.#load();
   }
 
-  get #isUnavailable() { return this.#failure.unsupported || this.#failure.reason === 'NO_HISTORY'; }
+  get #isUnavailable() { return this.#failure.reason === 'NO_HISTORY'; }
 
   get #start() { return this.#period === 'all' ? 0 : serverNow() - milliseconds(this.#period); }
 
@@ -90,7 +90,7 @@ export class HistorySearch {
     const { search: contains, prefix } = this.#filter;
     const query = { filter: 'locks', contains, prefix, since: new Date(this.#start).toISOString(), pageSize: 1000 };
     for (let result = null; ;) {
-      const page = await readLocks({ ...query, pageToken: result?.nextPageToken }, signal);
+      const page = await read('locks/history', { ...query, pageToken: result?.nextPageToken }, signal);
       result = { ...page, entries: [...result?.entries ?? [], ...page.entries] };
       if (!page.nextPageToken || result.entries.length >= this.#steps * locksPerStep) return result;
       this.#reached = page.searchedTo || page.entries.at(-1)?.name;
@@ -155,15 +155,6 @@ export class HistorySearch {
       h('p', { class: 'quiet' }, this.#coverage(!rows.length && !hasMore)),
       rows.length > 0 && equivalent && h('p', { class: 'quiet' }, h('code', {}, equivalent)));
   }
-}
-
-/** Reads a page. An older leader either rejects the filter or ignores it. @type {(query: object, signal: AbortSignal) => Promise<Result>} */
-async function readLocks(query, signal) {
-  const page = await read('locks/history', query, signal).catch(error => {
-    if (!error.unsupported && error.metadata?.field !== 'filter') throw error;
-  });
-  if (page?.filter !== 'locks') throw new Failure({ message: 'the leader is too old to search its history; upgrade it' }, 501);
-  return page;
 }
 
 /** Says how a lock's last entry ended. @type {(entry: Entry) => unknown} */

@@ -129,7 +129,7 @@ export class Timeline {
       if (!(error instanceof Failure)) throw error;
       if (period !== this.#period) return;
       this.#failure = error;
-      if (!error.retryable || error.unsupported) [this.#history, this.#loadedVersion] = [null, version];
+      if (!error.retryable) [this.#history, this.#loadedVersion] = [null, version];
     } finally {
       this.#nextRefresh = period === this.#period ? performance.now() + refreshInterval : 0;
       paint();
@@ -196,7 +196,7 @@ const countingNote = 'The server was too busy to list every short hold in this p
 const note = (...text) => h('p', { class: 'quiet' }, text);
 
 /** @type {(failure: Failure) => string} */
-const explain = failure => `No timeline: ${failure.unsupported ? 'this server is too old to keep a lock history' : failure.message}.`;
+const explain = failure => `No timeline: ${failure.message}.`;
 
 /**
  * Says which period the timeline covers, and why if that is less than was asked for.

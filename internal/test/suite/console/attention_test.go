@@ -178,8 +178,6 @@ func TestOverviewIsCalmOnlyAfterChecking(t *testing.T) {
 	for change, want := range map[string]string{
 		"":                                "^" + calm + `\|The one expectation is met\.\|met$`,
 		"app.may = () => false":           "^" + calm + ".*only the locks that you may read",
-		"verdicts.failure = failure(404)": "^" + unknown + ".*too old.*unknown$",
-		"verdicts.failure = failure(501)": "^" + unknown + ".*too old.*unknown$",
 		"verdicts.failure = failure(403)": "^" + unknown + ".*HTTP 403.*unknown$",
 		"app.pulse.status.leader = ''":    "^" + unknown + `\|unknown$`,
 		"verdicts.fetchedAt -= 60000":     `^Checking\|unknown$`,

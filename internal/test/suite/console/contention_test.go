@@ -71,7 +71,6 @@ func TestContentionWithFakeServer(t *testing.T) {
 		{"costly", "await tick(0, result({entriesRead: 2e6})); await tick(599e3); const n = requests.length; await tick(1e3); return [n, requests.length]", "1,2"},
 		{"costly failure", "await tick(0, {continueToken: 'a', entriesRead: 2e6}, {status: 503}); await tick(599e3); return requests.length", "2"},
 		{"failed refresh", "await tick(0, result()); return tick(5000, {status: 503, message: 'no leader'})", "Failed to refresh: no leader"},
-		{"older leader", "return tick(0, {status: 501})", "too old"},
 		{"older waits", "return tick(0, result({total: row('', {olderWaits: 3})}))", "3 older waits"},
 		{"counted holds", "return tick(0, result({total: row('', {countedHolds: 7})}))", "7 short holds"},
 		{"counted period", `return !/gap|too low|short hold/.test(await tick(0, result({rows: [row('a')], total: row('', {countedHolds: 7, tooLow: false}),

@@ -128,14 +128,14 @@ func TestInferredWait(t *testing.T) {
 	p.waitForText("if independent threads or processes share the owner settlement, the chain may end there instead")
 }
 
-// TestGraphWithOldLeader checks that the rest of the page works if the leader cannot explain waits.
-func TestGraphWithOldLeader(t *testing.T) {
+// TestPageWorksWithoutGraph checks that the rest of the page works if the leader cannot explain waits.
+func TestPageWorksWithoutGraph(t *testing.T) {
 	n := serve(t).ready()
 	n.hold("job", "alice")
 	n.enqueue(object{"names": []string{"job"}, "owner": "bob"})
 	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
-		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNotImplemented) },
+		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) },
 	}), "#/lock/job")
-	p.waitForText("No graph: the server or its leader is too old to explain waits.")
+	p.waitForText("No graph: the call was refused")
 	p.waitForAll(".queue .why", "held by alice")
 }

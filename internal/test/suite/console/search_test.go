@@ -50,7 +50,7 @@ func TestSearchAbortsSupersededRequest(t *testing.T) {
 		if r.FormValue("contains") == "slow" {
 			<-r.Context().Done()
 		}
-		fmt.Fprint(w, `{"entries":[]}`) // as from a leader that ignores the filter
+		fmt.Fprint(w, `{"entries":[],"gaps":[]}`)
 	}})
 	p := openPage(t, n, "#/locks")
 	p.waitFor("(send => window.fetch = (url, o) => (url.includes('contains=slow') && (window.slow = o.signal), send(url, o)))(fetch)")
@@ -58,7 +58,6 @@ func TestSearchAbortsSupersededRequest(t *testing.T) {
 	p.waitFor("window.slow")
 	p.goTo("#/locks?search=other")
 	p.waitFor("slow.reason.name === 'AbortError'")
-	p.waitForText("the leader is too old to search its history")
 }
 
 // TestSearchFoldsByPrefix checks that neither live nor finished invoices bury a job, and that a folded row leads to its locks.

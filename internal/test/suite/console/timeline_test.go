@@ -401,10 +401,8 @@ func TestTimelineUnavailable(t *testing.T) {
 	}
 	check(openPage(t, n, "#/locks"), "job", "this server keeps no lock history")
 	p := openPage(t, f.node, "#/locks")
-	for status, says := range map[int]string{http.StatusNotFound: "this server is too old", http.StatusNotImplemented: "this server is too old", http.StatusForbidden: "the call was refused"} {
-		f.with(func() { f.status = status })
-		check(p, fmt.Sprint("job-", status), says)
-	}
+	f.with(func() { f.status = http.StatusForbidden })
+	check(p, "job-403", "the call was refused")
 }
 
 // TestRecentEventsSkipHistory checks that the lock page does not watch from the first revision,
