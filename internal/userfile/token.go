@@ -16,14 +16,14 @@ func ReadToken(file string) (string, error) {
 	text, err := ReadSecret(file)
 	if _, open := errors.AsType[*OpenError](err); open {
 		public, publicErr := Read(file)
-		if publicErr == nil && jwtPattern.Match(bytes.TrimSpace(Unmarked(public))) {
+		if publicErr == nil && jwtPattern.Match(bytes.TrimSpace(public)) {
 			text, err = public, nil
 		}
 	}
 	if err != nil {
 		return "", err
 	}
-	token := string(bytes.TrimSpace(Unmarked(text)))
+	token := string(bytes.TrimSpace(text))
 	if !IsOneToken(token) {
 		return "", fmt.Errorf("%s must contain exactly one token and nothing else", file)
 	}
