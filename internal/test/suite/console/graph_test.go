@@ -134,7 +134,9 @@ func TestPageWorksWithoutGraph(t *testing.T) {
 	n.hold("job", "alice")
 	n.enqueue(object{"names": []string{"job"}, "owner": "bob"})
 	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
-		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) },
+		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, `{"message":"the call was refused"}`, http.StatusForbidden)
+		},
 	}), "#/lock/job")
 	p.waitForText("No graph: the call was refused")
 	p.waitForAll(".queue .why", "held by alice")
