@@ -37,7 +37,11 @@ func TestDelayedResponses(t *testing.T) {
 	}
 	for seed := range explore.Seeds(t, 1) {
 		if *program != "" {
-			t.Run(fmt.Sprint(seed), func(t *testing.T) { playRound(t, &round{seed: seed}, testCase{}) })
+			c := testCase{transport: "stream"}
+			if *unaryArgument != "" && seed%2 == 0 {
+				c.transport = "unary"
+			}
+			t.Run(fmt.Sprint(seed, "/", c.transport), func(t *testing.T) { playRound(t, &round{seed: seed}, c) })
 			continue
 		}
 		for _, transport := range []string{"stream", "unary"} {

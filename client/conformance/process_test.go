@@ -113,6 +113,8 @@ func launch(t testing.TB, endpoint, transport, tokenFile string) (*process, erro
 	command := strings.Fields(*program)
 	if len(command) == 0 {
 		command = []string{os.Args[0]}
+	} else if transport == "unary" {
+		command = append(command, *unaryArgument)
 	}
 	p := &process{open: make(map[int]chan answer)}
 	p.cmd = exec.Command(command[0], append(command[1:], programEndpoint(endpoint))...)

@@ -8,6 +8,7 @@ package explore
 import (
 	"flag"
 	"fmt"
+	"io"
 	"iter"
 	"math/rand/v2"
 	"os"
@@ -20,6 +21,11 @@ import (
 var (
 	budget = flag.Duration("explore", 0, "explore random seeds for this long; 0 runs only the fixed seeds, at the smallest size")
 	only   = flag.Uint64("seed", 0, "explore only this seed")
+)
+
+var (
+	binaryStarted           = time.Now()
+	warnings      io.Writer = os.Stdout
 )
 
 // Long reports whether the exploration should run at more than its smallest size.
@@ -47,13 +53,25 @@ func Seeds(t testing.TB, smallest int) iter.Seq[uint64] {
 			case played >= smallest:
 				seed = rand.Uint64()>>1 | 1<<32 // never collides with a fixed seed
 			}
-			proceed := yield(seed)
+			proceed := playSeed(t, seed, yield)
 			played++
 			if !proceed || t.Failed() || *only > 0 || played >= smallest && time.Since(began) >= *budget {
 				return
 			}
 		}
 	}
+}
+
+// playSeed prints the seed's replay command if the test binary is about to time out, because a timeout runs no deferred calls.
+func playSeed(t testing.TB, seed uint64, play func(uint64) bool) bool {
+	timeout := flag.Lookup("test.timeout").Value.(flag.Getter).Get().(time.Duration)
+	if Long() && timeout > 0 {
+		warning := time.AfterFunc(timeout-time.Since(binaryStarted)-time.Second, func() {
+			fmt.Fprintf(warnings, "about to time out; to replay this seed: %s\n", Command(t, seed))
+		})
+		defer warning.Stop()
+	}
+	return play(seed)
 }
 
 // Command returns the command that replays a seed of the test. It repeats the test's own flags.

@@ -3,7 +3,6 @@ package goclient
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -17,15 +16,14 @@ import (
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
+	"github.com/distlock/distlock/internal/test/kit/explore"
 )
-
-var callerSeeds = flag.Int("caller-seeds", 100, "the number of seeds that TestRandomCallers runs")
 
 // TestRandomCallers keeps the server and the network healthy, and varies only the caller: its contexts,
 // their causes and metadata, nested jobs, panics and Close. A seed fixes each goroutine's choices
 // but not Go's scheduling, so a failure may need -count to repeat.
 func TestRandomCallers(t *testing.T) {
-	for seed := range uint64(*callerSeeds) {
+	for seed := range explore.Seeds(t, 100) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			runDistantScene(t, time.Millisecond, func(s *distantScene) {
 				p := newProgram(s, seed%4 == 0)
