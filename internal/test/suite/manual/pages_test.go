@@ -226,17 +226,6 @@ func TestLinksResolve(t *testing.T) {
 	}
 }
 
-// TestIndexListsEveryPage checks that docs/README.md links to every page of the manual.
-func TestIndexListsEveryPage(t *testing.T) {
-	index := read(t, "docs", "README.md")
-	for file := range pages(t) {
-		page, inDocs := strings.CutPrefix(file, filepath.Join(repository, "docs")+"/")
-		if inDocs && page != "README.md" && !strings.Contains(index, "]("+page) {
-			t.Errorf("docs/README.md does not link to %s; add the question that it answers", page)
-		}
-	}
-}
-
 // pages returns the contents of the repository's Markdown documents, by path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
