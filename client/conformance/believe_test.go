@@ -35,7 +35,11 @@ func TestDelayedResponses(t *testing.T) {
 	if *program != "" && !explore.Long() {
 		return // real processes do not replay exactly
 	}
-	for seed := range explore.Seeds(t, 1) {
+	smallest := 1
+	if *unaryArgument != "" {
+		smallest = 2 // one seed for each transport
+	}
+	for seed := range explore.Seeds(t, smallest) {
 		if *program != "" {
 			c := testCase{transport: "stream"}
 			if *unaryArgument != "" && seed%2 == 0 {
