@@ -23,17 +23,9 @@ type Peer struct {
 	UnreachableFrom []string `json:"unreachableFrom"`
 }
 
-// troubleWith returns why a server cannot reach a member of its list, or "". An older server gives no reason.
-func troubleWith(m client.Member) string {
-	if m.Trouble == "" && !m.Healthy && m.Version == "" {
-		return "no response"
-	}
-	return m.Trouble
-}
-
 // cannotReachAll reports whether a server says that it cannot reach some member.
 func (s *Server) cannotReachAll() bool {
-	return slices.ContainsFunc(s.Status.Members, func(m client.Member) bool { return troubleWith(m) != "" })
+	return slices.ContainsFunc(s.Status.Members, func(m client.Member) bool { return m.Trouble != "" })
 }
 
 // comparePeers sets r.Peers from the members' answers. A member whose disk has failed may not respond
@@ -54,11 +46,11 @@ func (r *Report) comparePeers(servers map[string]*Server) {
 			i := slices.IndexFunc(s.Status.Members, func(m client.Member) bool { return m.ID == to.ID })
 			switch {
 			case i < 0: // it has not learned of the member yet
-			case troubleWith(s.Status.Members[i]) == "":
+			case s.Status.Members[i].Trouble == "":
 				p.ReachedBy = append(p.ReachedBy, from.ID)
 			default:
 				p.UnreachableFrom = append(p.UnreachableFrom, from.ID)
-				p.Trouble, p.Why = Unreachable, cmp.Or(p.Why, troubleWith(s.Status.Members[i]))
+				p.Trouble, p.Why = Unreachable, cmp.Or(p.Why, s.Status.Members[i].Trouble)
 			}
 		}
 	}

@@ -15,8 +15,8 @@ var accessFiles = []string{"policy", "tokens", "issuers", "tls-client-ca", "tls-
 // requestRules are the other settings that make one member reject what another accepts, at any load.
 var requestRules = []string{"tls-mode", "tls-client-auth", "min-ttl", "max-ttl"}
 
-// Differences returns the settings on which the members disagree, except for the policy. Compare that
-// through the member list, which older servers also report.
+// Differences returns the settings on which the members disagree, except for the policy. The member
+// list shows that.
 func Differences(s client.Status) []client.SettingDifference {
 	if s.Settings == nil {
 		return nil

@@ -46,7 +46,7 @@ const fakeProfile = `import('./console/contention.js').then(async ({ContentionVi
 		if (body) resolve({ok: !body.status, status: body.status, headers: new Headers(), json: async () => body});
 	});
 	const since = '2026-01-01T00:00:00Z', until = '2026-01-01T00:15:00Z';
-	const row = (name, more) => ({name, waited: '10s', waits: 1, holds: 1, holders: [], locks: [], waitedByStep: ['10s'], ...more});
+	const row = (name, more) => ({name, waited: '10s', waits: 1, holds: 1, holders: [], workloads: [], locks: [], waitedByStep: ['10s'], ...more});
 	const result = more => ({rows: [], total: row(''), since, until, gaps: [], refusals: [], entriesRead: 0, ...more});
 	const view = new ContentionView({}, () => {});
 	const tick = async (ms, ...bodies) => {
@@ -72,7 +72,6 @@ func TestContentionWithFakeServer(t *testing.T) {
 		{"costly failure", "await tick(0, {continueToken: 'a', entriesRead: 2e6}, {status: 503}); await tick(599e3); return requests.length", "2"},
 		{"failed refresh", "await tick(0, result()); return tick(5000, {status: 503, message: 'no leader'})", "Failed to refresh: no leader"},
 		{"older waits", "return tick(0, result({total: row('', {olderWaits: 3})}))", "3 older waits"},
-		{"counted holds", "return tick(0, result({total: row('', {countedHolds: 7})}))", "7 short holds"},
 		{"counted period", `return !/gap|too low|short hold/.test(await tick(0, result({rows: [row('a')], total: row('', {countedHolds: 7, tooLow: false}),
 			gaps: [{since, counted: 7}]}))) && !view.render().querySelector('.missing')`, "true"},
 		{"too low", "return tick(0, result({rows: [row('a')], total: row('', {tooLow: true})}))", "figures are too low"},
@@ -88,7 +87,7 @@ func TestContentionWithFakeServer(t *testing.T) {
 			return [links.length, ...new Set(links)]`, "3,#/lock/a/1?since=2026-01-01T00:00:00.000Z&until=2026-01-01T00:00:02.001Z&behind=audit-*"},
 		{"gap", "return tick(0, result({rows: [row('a')], gaps: [{since}]}))", "has a gap"},
 		{"refusals", "return tick(0, result({refusals: [{name: 'job', count: 9, since}]}))", "job (9 since"},
-		{"lock-delay", "return tick(0, result({rows: [row('a', {holders: [{name: 'web', waited: '1s'}], noHolder: '9s'})]}))", "no holder 90%"},
+		{"lock-delay", "return tick(0, result({rows: [row('a', {workloads: [{name: 'web', waited: '1s'}], noHolder: '9s'})]}))", "no holder 90%"},
 		{"colors", `for (const names of ['abcdef', 'gfedca']) await tick(5000, result({rows: [...names].map(name => row(name))}));
 			return [...view.render().querySelectorAll('.swatch')].map(e => e.className.at(-1))`, "2,6,5,4,3,1"},
 	} {

@@ -96,13 +96,9 @@ func TestHistory(t *testing.T) {
 
 func TestNoHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for what, c := range map[string]*client.Client{
-			"in-memory": clienttest.StartInBubble(t).Client(t),
-			"too old":   serveLocks(t, pb.UnimplementedLockServiceServer{}),
-		} {
-			if _, err := c.History(t.Context(), "a"); !errors.Is(err, client.ErrNoHistory) || !strings.Contains(err.Error(), what) {
-				t.Errorf("%s: %v", what, err)
-			}
+		c := clienttest.StartInBubble(t).Client(t)
+		if _, err := c.History(t.Context(), "a"); !errors.Is(err, client.ErrNoHistory) || !strings.Contains(err.Error(), "in-memory") {
+			t.Errorf("History = %v, want ErrNoHistory that names --in-memory", err)
 		}
 	})
 }

@@ -22,8 +22,7 @@ func TestOperationsHaveExamples(t *testing.T) {
 		exempt    []string
 	}{
 		{"go", []string{"client.md", "elections.md", "divide.md"}, []string{"*.go"},
-			`(?m)^(?:// Deprecated.*\n.*|func \(\w+ \*?(?:Client|Admin|Lock|Lease)\) ([A-Z]\w*)\(\s*ctx )`,
-			[]string{"Leases", "ForceRelease"}}, // short forms of LeasesOf and Break
+			`(?m)^func \(\w+ \*?(?:Client|Admin|Lock|Lease)\) ([A-Z]\w*)\(\s*ctx `, nil},
 		{"python", []string{"python.md", "divide.md"}, []string{"python/src/distlock/client.py"},
 			`(?m)^    def ([a-z]\w*)\(`, []string{"close"}}, // with calls it
 		{"ts", []string{"typescript.md"}, []string{"typescript/src/distlock.ts", "typescript/src/l[eo]*.ts"},

@@ -22,9 +22,8 @@ import (
 )
 
 const (
-	groupItems        = 1000
-	groupTTL          = 10 * time.Second // as in the worker programs
-	releaseBeforeJava = "4ef5f439"       // the last one whose Java client cannot divide
+	groupItems = 1000
+	groupTTL   = 10 * time.Second // as in the worker programs
 )
 
 // mixedGroup runs worker programs that print to one pipe, so their lines are in the order of the events.
@@ -85,11 +84,11 @@ func TestJavaMixedGroup(t *testing.T) {
 	}
 	t.Logf("%d updates, %d lost, %d refused", updates, lost, g.stale)
 
-	tree := build.CheckOut(t, releaseBeforeJava)
+	tree := build.CheckOut(t, build.Last)
 	source, _ := filepath.Abs("../compatibility/testdata/worker")
 	oldPython := exec.Command("env", "PYTHONPATH="+tree+"/client/python/src", "/usr/bin/python3", source+"/worker.py")
-	g.expectMoves("a join of "+releaseBeforeJava+" in Go", 250, func() { g.join(exec.Command(buildWorker(t, tree, source+"/main.go"))) })
-	g.expectMoves("a join of "+releaseBeforeJava+" in Python", 200, func() { g.join(oldPython) })
+	g.expectMoves("a join of "+build.Last+" in Go", 250, func() { g.join(exec.Command(buildWorker(t, tree, source+"/main.go"))) })
+	g.expectMoves("a join of "+build.Last+" in Python", 200, func() { g.join(oldPython) })
 	g.expectMoves("a leave beside them", 200, g.stopOldest)
 	g.expectMoves("a join beside them", 200, func() { g.join(inJava()) })
 }

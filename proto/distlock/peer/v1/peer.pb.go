@@ -108,8 +108,7 @@ type AboutRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Asks a member whose disk is idle to write to it first, so that sync_nanos is fresh.
 	ProbeDisk bool `protobuf:"varint,1,opt,name=probe_disk,json=probeDisk,proto3" json:"probe_disk,omitempty"`
-	// The ID of another member to pass the request on to. Builds that do not know this
-	// field respond with their own state.
+	// The ID of another member to pass the request on to.
 	RelayTo       string `protobuf:"bytes,2,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -174,20 +173,17 @@ type AboutResponse struct {
 	// A prefix of the member's policy hash; empty without a policy.
 	Policy string `protobuf:"bytes,9,opt,name=policy,proto3" json:"policy,omitempty"`
 	// How long the member's last sync took, or the one in progress if that is longer.
-	// 0 from builds that do not measure it.
 	SyncNanos int64 `protobuf:"varint,10,opt,name=sync_nanos,json=syncNanos,proto3" json:"sync_nanos,omitempty"`
 	// Whether a write to its disk is in progress.
 	Writing bool `protobuf:"varint,11,opt,name=writing,proto3" json:"writing,omitempty"`
-	// The settings that should be equal on all members, by flag name. Empty from builds
-	// that do not report them.
+	// The settings that should be equal on all members, by flag name.
 	Settings map[string]*Setting `protobuf:"bytes,12,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The member to which it is sending TimeoutNow at this moment, or empty. Unset from
-	// builds that do not report it.
+	// The member to which it is sending TimeoutNow at this moment, or empty.
 	Successor *string `protobuf:"bytes,13,opt,name=successor,proto3,oneof" json:"successor,omitempty"`
 	// Whether it is not Raft's leader. The field leader is also false while a new leader
-	// prepares to serve. False from builds that do not report it.
+	// prepares to serve.
 	NotLeading bool `protobuf:"varint,14,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
-	// Whether it leads, or gets its leader's heartbeats. False from builds that do not report it.
+	// Whether it leads, or gets its leader's heartbeats.
 	HasLeader     bool `protobuf:"varint,15,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -18,7 +18,7 @@ final class Membership {
     /** Lets the events of one change arrive, and limits the CPU use. A step takes time in proportion to the items. */
     private static final long STEP_PAUSE = TimeUnit.MILLISECONDS.toNanos(20);
     private static final long PAUSE_PER_ITEM = TimeUnit.MICROSECONDS.toNanos(10);
-    /** A partitioned member of an old release keeps serving watches, but has no events. */
+    /** A new view forgets the expired holds that the old one has counted. */
     private static final long RELIST_INTERVAL = TimeUnit.MINUTES.toNanos(2);
 
     private final Worker worker;
