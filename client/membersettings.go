@@ -5,7 +5,7 @@ import pb "github.com/distlock/distlock/proto/distlock/v1"
 // SettingsComparison covers the settings and files that should be equal on all members.
 type SettingsComparison struct {
 	// Compared lists the members that reported their settings. A member that does not respond is
-	// never part of a difference, and one that is too old is compared only by its policy.
+	// never part of a difference.
 	Compared    []string
 	Differences []SettingDifference // empty if the members agree
 }

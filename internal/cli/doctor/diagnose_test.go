@@ -92,10 +92,6 @@ func TestDiagnose(t *testing.T) {
 		}, []string{"wrong n3 peers n1 and n2 cannot reach n3 at n3.example:50052: timed out"}},
 		"followers that cannot reach the leader": {func(r *Report) { cut(r, 0, 1, 2) },
 			[]string{"wrong n1 peers n2 and n3 cannot reach n1 at n1.example:50052: timed out"}},
-		"older followers that cannot reach the leader": {func(r *Report) {
-			cut(r, 0, 1, 2)
-			r.Servers[1].Status.Members[0].Trouble, r.Servers[2].Status.Members[0].Trouble = "", ""
-		}, []string{"wrong n1 peers n2 and n3 cannot reach n1 at n1.example:50052: no response"}},
 		"a firewall that stops only new connections": {func(r *Report) { r.Servers[2].Status.Members[1].Trouble = "timed out" },
 			[]string{"wrong n2 peers n3 cannot reach n2"}},
 		"a member that cannot dial": {func(r *Report) {
@@ -164,11 +160,11 @@ func TestDiagnose(t *testing.T) {
 		}, []string{"hint n1 clients another cluster responds there"}},
 		"another policy":  {func(r *Report) { r.Members[2].Policy = "" }, []string{"wrong cluster policy n1 abc, n2 abc, n3 none"}},
 		"another version": {func(r *Report) { r.Members[2].Version = "v1.1.0" }, []string{"hint cluster version n3 v1.1.0"}},
-		"other tokens, seen past an older server": {func(r *Report) {
+		"other tokens, seen past a server that is cut off": {func(r *Report) {
 			r.Servers[0].Status.Settings = nil
 			r.Servers[1].Status.Settings.Compared = []string{"n2", "n3"}
 			setDifference(r, "tokens", "", "")
-		}, []string{"wrong cluster tokens one file on n2, another on n3", "unseen cluster settings of n1 were not compared"}},
+		}, []string{"wrong cluster tokens one file on n2, another on n3"}},
 		"no client CA":  {func(r *Report) { setDifference(r, "tls-client-ca", "none", "") }, []string{"wrong cluster tls-client-ca none on n2, one file on n3"}},
 		"another bound": {func(r *Report) { setDifference(r, "max-ttl", "1h", "2h") }, []string{"wrong cluster max-ttl 1h on n2, 2h on n3"}},
 		"another limit": {func(r *Report) { setDifference(r, "max-locks", "1", "2") }, []string{"hint cluster max-locks 1 on n2, 2 on n3"}},
@@ -260,7 +256,6 @@ func TestDiagnose(t *testing.T) {
 				s.Health, s.Unseen = nil, Denied
 			}
 		}, []string{"unseen cluster rights n1, n2, n3"}},
-		"an older server": {func(r *Report) { r.Servers[1].Health, r.Servers[1].Unseen = nil, OlderVersion }, []string{"unseen cluster health n2"}},
 		"the grace period after a restore": {func(r *Report) {
 			for _, s := range r.Servers {
 				s.Status.Restored = &client.Restored{GraceRemaining: 90 * time.Second}
@@ -367,7 +362,7 @@ func TestAdviceWithMembersDown(t *testing.T) {
 		for i, m := range r.Members {
 			r.Members[i].SyncTime = c.sync
 			if i >= c.running {
-				r.Members[i] = client.Member{ID: m.ID, PeerAddress: m.PeerAddress, Role: m.Role}
+				r.Members[i] = client.Member{ID: m.ID, PeerAddress: m.PeerAddress, Role: m.Role, Trouble: "no response"}
 				r.Servers[0].Status.Members[i] = r.Members[i]
 			}
 		}

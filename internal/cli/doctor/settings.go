@@ -56,8 +56,8 @@ func differenceAdvice(d client.SettingDifference) string {
 	return "set the same --" + d.Name + " on all members, and restart those that you changed, one at a time"
 }
 
-// checkSettings reports the comparison by the server that compared the most members, because the
-// most up-to-date one may be too old to compare any. It must run after checkIssuers.
+// checkSettings reports the comparison by the server that compared the most members, because
+// another may be cut off from some. It must run after checkIssuers.
 func (r *Report) checkSettings(servers map[string]*Server) {
 	var best client.Status
 	var compared []string
@@ -80,15 +80,5 @@ func (r *Report) checkSettings(servers map[string]*Server) {
 	}
 	if len(differences) == 0 && len(compared) > 1 {
 		r.add(Fine, Cluster, "settings", "", "tokens, issuers, CAs and limits are the same on %s", strings.Join(compared, ", "))
-	}
-	var skipped []string
-	for _, m := range r.Members {
-		if m.Version != "" && !slices.Contains(compared, m.ID) && len(r.peerOf(m.ID).UnreachableFrom) == 0 {
-			skipped = append(skipped, m.ID)
-		}
-	}
-	if len(skipped) > 0 && len(r.Members) > 1 {
-		r.add(Unseen, Cluster, "settings", "upgrade all members, or compare their files and flags yourself",
-			"the tokens, CAs and limits of %s were not compared, which requires a newer server version", strings.Join(skipped, ", "))
 	}
 }

@@ -30,16 +30,6 @@ func TestDockerfileHasTheSameVersions(t *testing.T) {
 	}
 }
 
-// TestComposeProjects checks that the current file names its project, and that the earlier one still finds the volume deploy_data.
-func TestComposeProjects(t *testing.T) {
-	const settings = `(?s)^(?:#[^\n]*\n)*(.*)`
-	current := regexp.MustCompile(`  # "docker.*\n`).ReplaceAllString(find(t, "compose.yaml", settings), "")
-	want := "name: distlock\n\n" + strings.Replace(find(t, "docs/deploy/compose.yaml", settings), "build: ../..", "build: .", 1)
-	if current != want {
-		t.Errorf("compose.yaml =\n%s\nwant docs/deploy/compose.yaml with a project name:\n%s", current, want)
-	}
-}
-
 // instructions returns the Dockerfile instructions that produce a configuration.
 func instructions(t *testing.T, c v1.Config) string {
 	t.Helper()

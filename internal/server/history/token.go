@@ -30,8 +30,7 @@ func (q *Query) Continue(token []byte) bool {
 func afterLock(name string) []byte { return appendKey(nil, name, math.MaxUint64, math.MaxUint64) }
 
 // A bookmark replaces a token's position if a page under the filter Locks ends within a lock. It
-// holds two positions of that lock: the most recent entry so far, and the next one to read. It sorts
-// before all entries of the lock, so that a member of an older release reads the lock again.
+// holds two positions of that lock: the most recent entry so far, and the next one to read.
 const numberBytes, bookmarkBytes = 2 * 8, 8 + 2*numberBytes // after the name of a position and of a bookmark
 
 func newBookmark(name string, best, next []byte) []byte {
