@@ -275,3 +275,25 @@ func TestCloseDoesNotWaitForUnreachedServer(t *testing.T) {
 		}
 	})
 }
+
+// TestCloseOvertakesSetValue checks that the caller gets the same error as if Close had come first.
+func TestCloseOvertakesSetValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lock *client.Lock
+		c := clienttest.StartInBubble(t).Client(t, (&tap{out: func(op *pb.Operation) *pb.Answer {
+			if op.GetSetMetadata() == nil {
+				return nil
+			}
+			<-lock.Done()
+			return failure(codes.FailedPrecondition, "NOT_HELD")
+		}}).option())
+		lock = acquire(t, c, "a")
+		result := make(chan error)
+		go func() { result <- lock.SetValue(t.Context(), "v") }()
+		synctest.Wait()
+		c.Close()
+		if err := <-result; !errors.Is(err, client.ErrReleased) {
+			t.Errorf("SetValue = %v, want ErrReleased", err)
+		}
+	})
+}
