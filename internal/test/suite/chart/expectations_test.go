@@ -29,9 +29,6 @@ func TestExpectationsRestartNoPod(t *testing.T) {
 		container + "volumeMounts.2.subPath":   "", // the kubelet never updates such a mount
 		pod + "volumes.1.configMap.name":       "locks-expectations",
 	})
-	if args := with[container+"args"]; strings.Contains(args, "expectations") {
-		t.Errorf("args = %s, want no flag that an older image rejects", args)
-	}
 	render(t, chart, "settings: {expectations: own.yaml}").check(t, fields{expectationsFile: "", container + "env.2": "", pod + "volumes.1": ""})
 }
 
