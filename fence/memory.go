@@ -83,7 +83,7 @@ func (m *Memory) Raise(ctx context.Context, name string, pass Pass) error {
 }
 
 // Reset sets a resource's floor, even to a lower value. It is an operator's tool for
-// recovering after a bogus pass has raised the floor, or after tokens have restarted at 1.
+// recovering after a bogus pass has raised the floor, or after tokens have gone backward.
 // Call it only when no earlier holder can still write. Set floor to the current holder's
 // token, or to 0 if the lock is free. If ctx is done first, Reset changes nothing.
 func (m *Memory) Reset(ctx context.Context, name string, floor Token) error {

@@ -34,13 +34,22 @@ type Watcher struct {
 func (s *Store) Watch(prefix string, from uint64) (*Watcher, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	switch {
+	switch from = s.firstFrom(from); {
 	case from == 0:
 		from = s.machine.Revision() + 1
 	case from < s.oldest || from > s.machine.Revision()+1:
 		return nil, &RangeError{Asked: from, Oldest: s.oldest}
 	}
 	return &Watcher{store: s, prefix: prefix, next: from, reported: from - 1, alarm: make(chan struct{}, 1)}, nil
+}
+
+// firstFrom maps revision 1 to the first revision of a new store, because a watch may begin before the store
+// has that. Any other skipped revision belongs to another store.
+func (s *Store) firstFrom(revision uint64) uint64 {
+	if revision == 1 {
+		return s.skipped + 1
+	}
+	return revision
 }
 
 // CaughtUp counts the watchers that have seen everything and wait for more.
@@ -110,6 +119,7 @@ func (w *Watcher) scan() (events []Event, err error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	last := s.machine.Revision()
+	w.next = s.firstFrom(w.next)
 	if w.next < s.oldest || w.next > last+1 {
 		return nil, &RangeError{Asked: w.next, Oldest: s.oldest}
 	}

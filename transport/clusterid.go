@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock/proto/wire"
 )
 
-// clusterID caches this cluster's ID. Lease IDs and tokens start at 1 in every cluster, so
+// clusterID caches this cluster's ID. Two clusters may issue the same lease IDs and tokens, so
 // clients state which cluster a call is for.
 type clusterID struct {
 	node  func() Node

@@ -123,11 +123,11 @@ func (w *watcher) readHistory(ctx context.Context, ringErr error) ([]lease.Event
 		return nil, 0, ringErr
 	}
 	yieldToOthers(ctx)
-	page, err := w.history.Events(ctx, w.next, outside.Oldest)
+	page, err := w.history.Events(ctx, outside.Asked, outside.Oldest)
 	switch {
 	case errors.Is(err, history.ErrUnreadable):
 		return nil, 0, ringErr
-	case err == nil && w.next < page.Oldest:
+	case err == nil && outside.Asked < page.Oldest:
 		return nil, 0, &lease.RangeError{Asked: w.next, Oldest: page.Oldest}
 	}
 	return page.Events, page.Through, err

@@ -41,12 +41,12 @@ func TestARM64KeepsHoldAcrossKill(t *testing.T) {
 	expect("linux/arm64", "version")
 	server := distlock(serve...)
 	m.serve(server)
-	expect("token 1,", "lock", "acquire", "orders/42", "--ttl", "1h", "--owner", "alice", noDeadline)
+	expect("acquired orders/42", "lock", "acquire", "orders/42", "--ttl", "1h", "--owner", "alice", noDeadline)
 	check(t, server.Process.Signal(syscall.SIGKILL))
 	t.Logf("server: %v", server.Wait())
 
 	stop := m.serve(distlock(serve...))
 	expect("alice", "lock", "get", "orders/42", noDeadline)
-	expect("token 2,", "lock", "acquire", "orders/43", noDeadline)
+	expect("acquired orders/43", "lock", "acquire", "orders/43", noDeadline)
 	stop()
 }

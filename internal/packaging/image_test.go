@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -61,16 +62,19 @@ func testImageRuns(t *testing.T, runAs string) {
 	health := func(args ...string) *exec.Cmd { return command(slices.Concat(config.Healthcheck.Test[1:], args)...) }
 	const noDeadline = "--timeout=1h"
 
-	stop := m.serve(distlock())
+	if out, err := distlock().CombinedOutput(); err == nil || !strings.Contains(string(out), "--address 0.0.0.0") {
+		t.Errorf("without a choice, the server ended with %v and printed %q, want advice", err, out)
+	}
+	stop := m.serve(distlock("--address", "0.0.0.0"))
 	m.run(health(noDeadline))
-	contains(t, m.run(distlock("lock", "acquire", "orders/42", "--ttl", "1h", "--owner", "alice")), "token 1,")
+	contains(t, m.run(distlock("lock", "acquire", "orders/42", "--ttl", "1h", "--owner", "alice")), "acquired orders/42")
 	contains(t, m.run(exec.Command("curl", "-sS", "--noproxy", "*", "127.0.0.2:50080/v1/locks/list", "127.0.0.2:50081/livez")), "alice", "alive")
 	stop()
 	if unhealthy := health("--timeout=1ms"); unhealthy.Run() == nil || unhealthy.ProcessState.ExitCode() != 1 {
 		t.Errorf("without a server, the health check ended with %v, want exit status 1", unhealthy.ProcessState)
 	}
 
-	stop = m.serve(distlock("--log-format", "json"))
+	stop = m.serve(distlock("--address", "0.0.0.0", "--log-format", "json"))
 	contains(t, m.run(distlock("lock", "get", "orders/42")), "alice")
 	stop()
 }

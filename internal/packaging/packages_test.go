@@ -82,7 +82,7 @@ func TestPackageLifeCycle(t *testing.T) {
 				"/etc/distlock root:distlock 750\n", "/etc/logrotate.d/distlock root:root 644\n", "/usr/bin/distlock root:root 755\n", "nologin")
 			m.sh("man -w distlock-serve; ls /usr/share/bash-completion/completions/distlock /usr/share/zsh/*/_distlock /usr/share/doc/distlock/{security.md,deploy/helm/distlock/Chart.yaml," + c.license + "}")
 			stop := m.startUnit()
-			contains(t, m.sh("distlock lock acquire orders/42 --ttl 1h --owner alice"), "token 1,")
+			contains(t, m.sh("distlock lock acquire orders/42 --ttl 1h --owner alice"), "acquired orders/42")
 			if listening := m.sh("cat /proc/net/tcp*"); regexp.MustCompile(` 0+:[0-9A-F]{4} 0+:0000 0A `).MatchString(listening) {
 				t.Errorf("the server listens on all addresses:\n%s", listening)
 			}
@@ -92,7 +92,7 @@ func TestPackageLifeCycle(t *testing.T) {
 			stop()
 			stop = m.startUnit()
 			contains(t, m.sh("distlock cluster members; distlock lock get orders/42; distlock lock acquire other; tail -1 /etc/distlock/distlock.yaml"),
-				"v1.0.0 ", "alice", "token 2,", "max-leases: 77")
+				"v1.0.0 ", "alice", "acquired other", "max-leases: 77")
 			stop()
 
 			m.sh(c.remove + "; test ! -e /usr/bin/distlock; test ! -e " + unitFile + "; test ! -e /usr/share/doc/distlock; grep 77 /etc/distlock/distlock.yaml*")

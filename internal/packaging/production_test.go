@@ -203,7 +203,7 @@ func (n *network) runJobWithout(member string) {
 	job := n.on("app1").login(documented(n.t, guide, "distlock run"))
 	job.Stdout, job.Stderr = &out, &out
 	check(n.t, job.Start())
-	n.await("distlock lock check jobs/test --token 1")
+	n.await("distlock lock get jobs/test | grep -q ^holds")
 	n.on("switch").sh("ip link set " + member + " down")
 	// The run reports a call that was in flight to that member, such as the one that got the grant.
 	want := regexp.MustCompile(`^(distlock: waiting for a server: .*\n)?finished\n$`)

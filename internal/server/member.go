@@ -125,7 +125,8 @@ func (s *Server) joinAdvice(kind connerr.Kind) zap.Field {
 	var advice string
 	switch kind {
 	case connerr.ServerRequiresTLS:
-		advice = "the --join server requires TLS: restart this member with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server; or "
+		advice = "the --join server requires TLS: restart this member with --tls-cert, --tls-key and --tls-client-ca, which also verifies that server, " +
+			"and with that server's --policy, or else --tls-client-auth none; or "
 	case connerr.UnknownAuthority:
 		advice = "restart this member with a --tls-client-ca that includes the CA of the --join server; or "
 	case connerr.CertificateRequired:

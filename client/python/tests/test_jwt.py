@@ -30,7 +30,8 @@ class Issuer:
             self._openssl("genpkey", "-algorithm", "ed25519", "-out", key)
         self._publish("old", "new")
         (here / "issuers.yaml").write_text("issuers: [{name: test, issuer: test, audience: distlock, keys: keys.json}]\n")
-        flags = ["--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "none", "--issuers", "issuers.yaml"]
+        (here / "policy.yaml").write_text('bindings: [{role: operator, principals: ["jwt:test:*"]}]\n')
+        flags = ["--in-memory", "--address", "127.0.0.1", "--port", "0", "--http-address", "none", "--issuers", "issuers.yaml", "--policy", "policy.yaml"]
         self._server = stack.enter_context(subprocess.Popen([os.environ.get("DISTLOCK_BINARY", "distlock"), *flags], cwd=here, stderr=subprocess.PIPE, text=True))
         stack.callback(self._server.kill)
         self.endpoint = self._await_log(r'distlock serves .*"address": "([^"]+)"')

@@ -39,7 +39,8 @@ async function next(events: AsyncIterator<LockEvent>): Promise<LockEvent> {
 
 test("a hold, a wait and a watch outlive their JWT", async (t) => {
   publish("old", "new");
-  const server = await serve(t, "--issuers", write("issuers.yaml", "issuers: [{name: test, issuer: test, audience: distlock, keys: keys.json}]"));
+  const issuers = write("issuers.yaml", "issuers: [{name: test, issuer: test, audience: distlock, keys: keys.json}]");
+  const server = await serve(t, "--issuers", issuers, "--policy", write("policy.yaml", 'bindings: [{role: operator, principals: ["*"]}]'));
   const pod = connect(t, server.url, { tokenFile: mount("pod", "old") });
   const rival = connect(t, server.url, { tokenFile: mount("rival", "new") });
   const stale = connect(t, server.url, { tokenFile: mount("stale", "old") });

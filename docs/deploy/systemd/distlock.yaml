@@ -8,7 +8,7 @@
 # The server accepts connections only from this machine. Before you change the
 # address, set up TLS and a policy: see /usr/share/doc/distlock/security.md.
 
-# address to listen on
+# address to listen on; until it or authentication is set, other machines are refused
 address: localhost
 
 # port to listen on; 0 for any
@@ -26,7 +26,7 @@ address: localhost
 # ignore max-workers and set no limit
 #run-async: false
 
-# data directory (default distlock-data[-PORT])
+# data directory (default: the one that port last used, or distlock-data[-PORT])
 data-dir: /var/lib/distlock
 
 # MiB of log between snapshots
@@ -56,7 +56,7 @@ data-dir: /var/lib/distlock
 # new peer addresses as ID=ADDR,..., if a majority of members has moved
 #moved: [<item>, ...]
 
-# join the cluster through the member with client address ADDR; if that member uses TLS, set tls-cert, tls-key and tls-client-ca
+# join the cluster through the member with client address ADDR; if that member uses TLS, set tls-cert, tls-key, tls-client-ca, and its policy or else tls-client-auth none
 #join: <ADDR>
 
 # join as a non-voting member
@@ -134,7 +134,7 @@ data-dir: /var/lib/distlock
 # maximum MiB of leases, locks and waits; 0 derives it from the memory limit
 #max-state-mib: 0
 
-# serve HTTP on ADDR; none disables it
+# serve HTTP on ADDR; none disables it, and is the default on another port
 #http-address: localhost:50080
 
 # additional host NAME that HTTP clients may use

@@ -65,6 +65,7 @@ const (
 	IssuerUnavailable  = reason.IssuerUnavailable // a JWT cannot be checked yet, so the caller should retry
 	CertificateExpired = reason.CertificateExpired
 	CertificateUnnamed = reason.CertificateUnnamed // names no principal, or more than one
+	OtherMachine       = reason.PermissionDenied   // the server admits anonymous callers only from its own machine
 )
 
 // AuthError reports rejected credentials. The caller is UNAUTHENTICATED, not anonymous.
@@ -78,7 +79,12 @@ type AuthError struct {
 }
 
 // Error implements error.
-func (e *AuthError) Error() string { return "unauthenticated: " + e.Message }
+func (e *AuthError) Error() string {
+	if e.Reason == OtherMachine {
+		return e.Message
+	}
+	return "unauthenticated: " + e.Message
+}
 
 // Standard is the server's Authenticator. A token must be valid, and takes precedence over
 // a certificate. Without a token, the certificate identifies the caller. A caller with

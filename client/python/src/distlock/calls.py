@@ -58,7 +58,7 @@ def is_cluster_specific(request: Any) -> bool:
 class Cluster:
     """The identity of a cluster that has responded.
 
-    Each cluster numbers its leases and tokens from 1, so the same numbers mean something else in a
+    Each cluster numbers its own leases and tokens, so the same numbers mean something else in a
     different cluster, which may later appear at the same address.
     """
 

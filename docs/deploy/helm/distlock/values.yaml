@@ -63,6 +63,7 @@ workloadIdentity:
 expectations: []
 
 # More server flags, without their dashes, such as {max-ttl: 1h, http-host: [a.example.org, b.example.org]}.
+# Without workloadIdentity, set either policy, or address: 0.0.0.0 to let every pod acquire and break locks.
 settings: {}
 
 # Each member's volume. Kubernetes does not let you change these after the installation.

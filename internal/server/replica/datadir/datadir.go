@@ -55,7 +55,7 @@ func (e *CorruptError) Error() string {
 		replace = "replace this member: " + StartAnew(e.Member) + "; or, if it was the only member, "
 	}
 	return fmt.Sprintf("%s is damaged (%v): refusing to start, because acknowledged locks may be missing; "+
-		"%srestore a backup with 'distlock cluster restore', or move the directory away to start empty, which restarts tokens at 1", e.File, why, replace)
+		"%srestore a backup with 'distlock cluster restore', or stop all lock holders and move the directory away to start empty", e.File, why, replace)
 }
 
 // Unwrap returns the underlying error.

@@ -75,6 +75,16 @@ func Start(t *testing.T, set ...func(*server.Config)) *Server {
 	return r
 }
 
+// StoreFromOne returns a data directory whose tokens and lease IDs begin at 1, as those of earlier builds do.
+func StoreFromOne(t *testing.T) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	if err := Start(t, Durable(dir)).AwaitNewestLevel().Stop(); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
 // AwaitNewestLevel waits until the server reaches the newest feature level. A new cluster starts
 // at the first level.
 func (r *Server) AwaitNewestLevel() *Server {

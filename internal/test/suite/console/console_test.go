@@ -549,7 +549,7 @@ func TestClientCertificateSignsIn(t *testing.T) {
 		}
 	}
 	file := func(name string) string { return filepath.Join(dir, "pki", name) }
-	n := serve(t, "--tls-cert", file("server.crt"), "--tls-key", file("server.key"), "--tls-client-ca", file("ca.crt"))
+	n := serve(t, "--tls-cert", file("server.crt"), "--tls-key", file("server.key"), "--tls-client-ca", file("ca.crt"), "--tls-client-auth", "optional")
 	shown, err := tls.LoadX509KeyPair(file("ops.crt"), file("ops.key"))
 	if err != nil {
 		t.Fatal(err)

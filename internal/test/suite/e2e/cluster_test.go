@@ -15,6 +15,7 @@ import (
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/internal/test/kit/process"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
 // TestClusterGrowsAndIsReplaced gives a standalone server a peer address, joins two members to it,
@@ -23,6 +24,8 @@ func TestClusterGrowsAndIsReplaced(t *testing.T) {
 	t.Parallel()
 	g := &process.Group{T: t, Net: process.NewPartitions(t), Args: []string{"--election-timeout", "1s"}}
 	first := g.Add()
+	first.DataDir = rig.StoreFromOne(t)
+	first.Args = g.Flags(first)
 	alone := &process.Server{T: t, Address: first.Address, Args: []string{"--data-dir", first.DataDir}}
 	alone.Start()
 	alone.Must("lock", "acquire", "held", "--ttl", "1h")

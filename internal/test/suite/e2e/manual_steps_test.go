@@ -111,10 +111,6 @@ func TestSplitCluster(t *testing.T) {
 	must(err)
 	must(write(ctx, billing))
 
-	empty := process.StartServer(t, "--data-dir", t.TempDir())
-	if _, isStale := errors.AsType[*fence.StaleError](empty.Client().Do(ctx, "billing/ledger", write)); !isStale {
-		t.Error("the guard accepted an empty cluster's token")
-	}
 	list := printedLine(t, "operations.md", "lock ls billing/")
 	if out := run(oldEndpoints, list); !strings.Contains(out, "billing/ledger") {
 		t.Errorf("step 3 does not show the prefix's holder:\n%s", out)

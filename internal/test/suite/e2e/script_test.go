@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock/internal/test/kit/process"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
 // docsScript returns with_lock.sh from docs/recipes.md, changed to renew every two seconds.
@@ -31,13 +32,13 @@ func docsScript(t *testing.T) string {
 // stops its command and does not renew that cluster's lease with the same ID.
 func TestDocsScriptDetectsAnotherCluster(t *testing.T) {
 	t.Parallel()
-	at, there := process.FreeAddress(t), t.TempDir()
+	at, there := process.FreeAddress(t), rig.StoreFromOne(t)
 	srv := process.StartServer(t, "--http-address", at, "--data-dir", there)
 	if out := srv.Must("lock", "acquire", "a", "--ttl", "1h"); !strings.Contains(out, "token 1, lease 1") {
 		t.Fatal(out)
 	}
 	srv.Kill()
-	srv.Args = []string{"--http-address", at, "--data-dir", t.TempDir()}
+	srv.Args = []string{"--http-address", at, "--data-dir", rig.StoreFromOne(t)}
 	srv.Start()
 	started := t.TempDir() + "/started"
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", docsScript(t), "with_lock.sh", "a", "sh", "-c", "echo $$ >"+started+"; exec sleep 1000")

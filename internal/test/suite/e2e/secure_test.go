@@ -49,7 +49,10 @@ func (p *pki) clientFlags(name string) []string {
 
 // serverFlags returns the flags for a server that uses this directory's certificate.
 func (p *pki) serverFlags(more ...string) []string {
-	return append([]string{"--in-memory", "--run-async", "--tls-cert", p.file("server.crt"), "--tls-key", p.file("server.key"), "--tls-client-ca", p.file("ca.crt")}, more...)
+	return append([]string{
+		"--in-memory", "--run-async", "--tls-cert", p.file("server.crt"), "--tls-key", p.file("server.key"),
+		"--tls-client-ca", p.file("ca.crt"), "--tls-client-auth", "optional",
+	}, more...)
 }
 
 // TestTLS checks which combinations of server and client flags can connect, and the error that a

@@ -25,7 +25,7 @@ var masks = []struct {
 	{regexp.MustCompile(`\b(dev\b|v\d+\.\d+\.\d+[-+.\w]*)`), "VERSION"},
 	{regexp.MustCompile(`"(clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
 	{regexp.MustCompile(`"requestId":"\d{15,}"`), `"requestId":"RANDOM"`},
-	{regexp.MustCompile(`\b\d{14,15}\b`), "AFTER A RESTORE"},    // a token or lease ID
+	{regexp.MustCompile(`\b\d{14,15}\b`), "NUMBER"},             // a token, lease ID or revision
 	{regexp.MustCompile(`"history":\{[^}]*\}`), `"history":{}`}, // its file may not be open yet
 	{regexp.MustCompile(`"appliedIndex":\d+`), `"appliedIndex":N`},
 	{regexp.MustCompile(`\bcluster [0-9a-f]{16}\b`), "cluster ID"},
@@ -45,10 +45,6 @@ const waitingForServer = "distlock: waiting for a server: "
 
 // waitingForLock starts the notice that a command prints after waiting half a second for a lock.
 const waitingForLock = "distlock: waiting for lock "
-
-// noTLSWarning is logged by servers that other machines can reach. Users see it by default, but
-// the servers in these tests listen on loopback addresses and never log it.
-const noTLSWarning = "WARN listening without TLS: anyone who can connect can acquire and break locks; see --tls-cert, or use --address 127.0.0.1"
 
 // masked replaces the parts of a line that vary between runs with placeholders.
 func masked(line string) string {
@@ -97,7 +93,7 @@ func mayStillMatch(want, printed []string) bool {
 func significant(lines []string) []string {
 	var out []string
 	for _, line := range lines {
-		if line = masked(line); line != "" && !jobMessage.MatchString(line) && !strings.Contains(line, noTLSWarning) && !strings.HasPrefix(line, waitingForServer) {
+		if line = masked(line); line != "" && !jobMessage.MatchString(line) && !strings.HasPrefix(line, waitingForServer) {
 			out = append(out, line)
 		}
 	}
@@ -127,22 +123,11 @@ func userView(lines []string) []string {
 			return "[::]:50051"
 		})
 		out = append(out, line)
-		if at, _, ok := strings.Cut(line, "INFO distlock serves "); ok {
-			out = append(out, at+noTLSWarning)
-		}
 	}
 	for len(out) > 0 && strings.TrimSpace(out[len(out)-1]) == "" {
 		out = out[:len(out)-1]
 	}
 	return out
-}
-
-// TestNoTLSWarningMatchesServer compares noTLSWarning with the server's source, because no
-// server in these tests logs it.
-func TestNoTLSWarningMatchesServer(t *testing.T) {
-	if !strings.Contains(read(t, "internal", "server", "server.go"), strings.TrimPrefix(noTLSWarning, "WARN ")) {
-		t.Errorf("the server has no warning %q", noTLSWarning)
-	}
 }
 
 func TestOutputMatches(t *testing.T) {
@@ -174,7 +159,6 @@ func TestUserView(t *testing.T) {
 	got := userView([]string{`2026-12-20T09:18:00Z INFO distlock serves {"address": "127.0.0.1:41234", "http": "127.0.0.1:41235"}`, ""})
 	want := []string{
 		`2026-12-20T09:18:00Z INFO distlock serves {"address": "[::]:50051", "http": "127.0.0.1:50080"}`,
-		"2026-12-20T09:18:00Z " + noTLSWarning,
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%q", got)

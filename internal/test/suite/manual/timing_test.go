@@ -23,9 +23,9 @@ var postconditions = map[string]string{
 	"export DISTLOCK_ENDPOINTS=127.0.0.1:6451":                               "distlock cluster status >/dev/null",
 
 	// The new members have become voters.
-	"for n in 2 3; do mv d$n d$n.old; distlock serve --node-id n$n --data-dir d$n --port 644$n \\\n" +
+	"for n in 2 3; do mv d$n d$n.old; distlock serve --node-id n$n --data-dir d$n --address 127.0.0.1 --port 644$n --http-address none \\\n" +
 		"  --peer-address 127.0.0.1:645$n --join 127.0.0.1:6441 2>n$n.log & done": "test $(distlock cluster members | grep -c 'voter.*yes') = 3",
-	"distlock serve --node-id n4 --data-dir d4 --port 6444 --http-address 127.0.0.1:6484 \\\n" +
+	"distlock serve --node-id n4 --data-dir d4 --address 127.0.0.1 --port 6444 --http-address 127.0.0.1:6484 \\\n" +
 		"  --peer-address 127.0.0.1:6454 --join 127.0.0.1:6441 2>n4.log &": "distlock cluster members | grep -q 'n4.*voter.*yes'",
 
 	// The grant has reached the member that will be recovered, or the watch.

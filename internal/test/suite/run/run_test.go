@@ -18,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/process"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/internal/test/kit/proctest"
 )
 
@@ -149,13 +150,13 @@ func TestRunServerHangs(t *testing.T) {
 // must keep its lock.
 func TestRunAnotherCluster(t *testing.T) {
 	t.Parallel()
-	another := t.TempDir()
+	another := rig.StoreFromOne(t)
 	srv := process.StartServer(t, "--data-dir", another)
 	if out := srv.Must("lock", "acquire", "job", "--ttl", "1h"); !strings.Contains(out, "token 1, lease 1") {
 		t.Fatal(out)
 	}
 	srv.Kill()
-	srv.Args = []string{"--data-dir", t.TempDir()}
+	srv.Args = []string{"--data-dir", rig.StoreFromOne(t)}
 	srv.Start()
 	started := t.TempDir() + "/started"
 	var output bytes.Buffer

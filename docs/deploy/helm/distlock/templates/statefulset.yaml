@@ -1,4 +1,5 @@
 {{- include "distlock.check" . }}
+{{- include "distlock.checkAccess" . }}
 {{- include "distlock.checkRename" . }}
 {{- include "distlock.checkMajority" . }}
 {{- $name := include "distlock.fullname" . }}

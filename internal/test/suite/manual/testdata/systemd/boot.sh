@@ -32,7 +32,8 @@ cp pki/ca.crt etc/web
 chown -R 900 pki tokens
 chgrp 33 etc/web/*
 chmod 640 etc/web/*
-echo '{data-dir: /var/lib/distlock, tls-cert: /pki/server.crt, tls-key: /pki/server.key, tokens: /tokens}' >etc/distlock/distlock.yaml
+echo 'bindings: [{role: operator, principals: ["*"]}]' >policy.yaml
+echo '{data-dir: /var/lib/distlock, tls-cert: /pki/server.crt, tls-key: /pki/server.key, tokens: /tokens, policy: /policy.yaml}' >etc/distlock/distlock.yaml
 sed 's|/usr/bin/||' "$repository/docs/deploy/systemd/distlock.service" >$units/distlock.service
 sed -n '/^```ini/,/^```$/{/^```/!p}' "$repository/docs/recipes.md" | tee $units/a.service >$units/b.service
 cat >srv/web/web.py <<'END'
