@@ -11,21 +11,47 @@ import (
 
 func TestDefaultEndpointGetsAdvice(t *testing.T) {
 	flags := new(Flags).Add(&cobra.Command{}).Flags()
-	for value, want := range map[string]bool{"a.test:50051": true, "localhost:7": true, "localhost:50051": false, "::": false, "http://a.test": false} {
-		t.Setenv("DISTLOCK_ADDRESS", value)
-		if got := ignoredVariable(flags); (got != "") != want {
-			t.Errorf("warning for %s = %q, want one: %t", value, got, want)
-		}
-	}
 	if got := EndpointAdvice(flags, client.ErrUnavailable); !strings.Contains(got, "DISTLOCK_ENDPOINTS") {
 		t.Errorf("advice for an outage = %q, want the variable", got)
 	}
 	if got := EndpointAdvice(flags, client.ErrDenied); got != "" {
 		t.Errorf("advice for a denial = %q, want none", got)
 	}
-	t.Setenv("DISTLOCK_ADDRESS", "a.test:1")
 	flags.Set("endpoints", client.DefaultEndpoint)
-	if got := EndpointAdvice(flags, client.ErrUnavailable) + ignoredVariable(flags); got != "" {
+	if got := EndpointAdvice(flags, client.ErrUnavailable); got != "" {
 		t.Errorf("advice with --endpoints = %q, want none", got)
+	}
+}
+
+func TestNearMissDoesNotFallBack(t *testing.T) {
+	for variable, isRejected := range map[string]bool{
+		"DISTLOCK_ENDPOINT=a.test:50051": true, "DISTLOCK_ENDPONTS=a.test:1,b.test:1": true, "DISTLOCK_SERVER=a.test": true,
+		"distlock_endpoints=a.test:1": true, "DISTLOK_ENDPOINTS=a.test:1": true, "DIST_LOCK_ENDPOINTS=a.test:1": true,
+		"DISTLOCK_ENDPOINT=localhost:7": true, "DISTLOCK_ADDR=http://a.test": true, "DISTLOCK_CONTXT=prod": true,
+		"DISTLOCK_ADDRESS=a.test:50051": true, "DISTLOCK_URL=a.test:50051": true,
+
+		"DISTLOCK_ENDPOINT=": false, "DISTLOCK_ENDPOINT=localhost:50051": false, "DISTLOCK_HOST=127.0.0.1": false, "ETCD_ENDPOINTS=a.test:1": false,
+		// The server's, the other clients', run's and those of Kubernetes.
+		"DISTLOCK_ADDRESS=10.0.0.1": false, "DISTLOCK_ADDRESS=[::]": false, "DISTLOCK_ADDRESS=fd00::1": false, "DISTLOCK_CONFIG=a.yaml": false,
+		"DISTLOCK_HTTP_ADDRESS=a.test:1": false, "DISTLOCK_JOIN=a.test:1": false, "DISTLOCK_SERVER_TLS_KEY=a.key": false,
+		"DISTLOCK_EXPECTATIONS=a.yaml": false, "DISTLOCK_CONSISTENCY=stale": false,
+		"DISTLOCK_URL=http://a.test": false, "DISTLOCK_URL=https://a.test:50080": false, "DISTLOCK_BINARY=/bin/distlock": false,
+		"DISTLOCK_NAME=a.test:1": false, "DISTLOCK_HELD=1 1 a": false, "DISTLOCK_DEADLINE_FILE=/a": false, "_DISTLOCK_RUN_CONTEXT=a b": false,
+		"DISTLOCK_SERVICE_HOST=10.0.0.1": false, "DISTLOCK_PORT=tcp://10.0.0.1:50051": false, "DISTLOCK_PORT_50051_TCP_ADDR=10.0.0.1": false,
+		"DISTLOCK_SERVER_PORT=tcp://10.0.0.1:50051": false, "DISTLOCK_SERVER_SERVICE_HOST=10.0.0.1": false,
+	} {
+		t.Run(variable, func(t *testing.T) {
+			name, value, _ := strings.Cut(variable, "=")
+			t.Setenv(name, value)
+			r := new(Flags)
+			flags := r.Add(&cobra.Command{}).Flags()
+			if err := r.checkNearMisses(); (err != nil) != isRejected {
+				t.Errorf("error = %v, want one: %t", err, isRejected)
+			}
+			flags.Set("endpoints", client.DefaultEndpoint)
+			if err := r.checkNearMisses(); err != nil {
+				t.Errorf("error with --endpoints = %v, want none", err)
+			}
+		})
 	}
 }
