@@ -3,6 +3,7 @@
 package supervise
 
 import (
+	"fmt"
 	"slices"
 	"syscall"
 	"testing"
@@ -12,7 +13,8 @@ import (
 // TestSweeperJudgesKillResults checks when the sweeper stops, including the EPERM that macOS
 // returns for a group of zombies.
 func TestSweeperJudgesKillResults(t *testing.T) {
-	now, group := bootNow(), []string{"process group 7"}
+	const unused = 1 << 30 // above any PID
+	now, group := bootNow(), []string{fmt.Sprint("process group ", unused)}
 	recently, longAgo := now+time.Hour, now-time.Hour // a slow test cannot make recently expire
 	for name, x := range map[string]struct {
 		began, reached time.Duration
@@ -23,12 +25,12 @@ func TestSweeperJudgesKillResults(t *testing.T) {
 		"empty":                    {longAgo, longAgo, syscall.ESRCH, true, true, nil},
 		"zombies":                  {recently, recently, syscall.EPERM, true, false, nil},
 		"zombies after a slow end": {longAgo, recently, syscall.EPERM, false, false, nil},
-		"another user's process":   {longAgo, longAgo, syscall.EPERM, false, true, group},
+		"lasting zombies":          {longAgo, longAgo, syscall.EPERM, false, true, group},
 		"stuck, lock held":         {longAgo, longAgo, nil, false, false, nil},
 		"stuck, lock lost":         {longAgo, longAgo, nil, true, true, group},
 	} {
 		c := sweeper{began: x.began, reached: x.reached, passes: 1}
-		if done, left, _, _ := c.judge(7, x.err, x.lost); done != x.done || !slices.Equal(left, x.left) {
+		if done, left, _, _ := c.judge(unused, x.err, x.lost); done != x.done || !slices.Equal(left, x.left) {
 			t.Errorf("%s: done %t with %q left, want %t with %q", name, done, left, x.done, x.left)
 		}
 	}

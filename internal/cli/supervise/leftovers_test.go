@@ -60,3 +60,42 @@ func TestRunWithLeftovers(t *testing.T) {
 		})
 	}
 }
+
+// TestUnfinishedWork checks which of the killed leftovers count as work.
+func TestUnfinishedWork(t *testing.T) {
+	// The command exits once its leftover runs the named program, which then blocks on the FIFO $0.
+	leave := func(start, program string) string {
+		return start + ` & until grep -qx ` + program + ` /proc/$!/comm; do sleep 0.01; done`
+	}
+	for name, x := range map[string]struct{ script, want string }{
+		"work":                      {leave(`cat "$0"`, "cat"), `^[0-9]+ \(cat\)$`},
+		"sleep":                     {leave(`sleep 1000`, "sleep"), `^$`},
+		"a subshell that sleeps":    {`(sleep 1000; echo) &`, `^[0-9]+ \(sh\)`},
+		"a daemon":                  {leave(`setsid cat "$0"`, "cat"), `^$`},
+		"work in another group":     {leave(`timeout 1000 cat "$0"`, "timeout"), `\(timeout\)`},
+		"the command's own session": {`exec setsid sh -c '` + leave(`cat "$0"`, "cat") + `' "$0"`, `\(cat\)`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if escapesGroup := regexp.MustCompile("setsid|timeout").MatchString(x.script); escapesGroup && !canEverTrace {
+				t.Skip("the portable mode sees only the command's group")
+			}
+			s, err := New()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			fifo := filepath.Join(t.TempDir(), "fifo")
+			if err := syscall.Mkfifo(fifo, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			p, err := s.Start(Command{Path: "/bin/sh", Args: []string{"sh", "-c", x.script, fifo}, Env: os.Environ(),
+				TTL: time.Hour, Left: func() time.Duration { return time.Hour }})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err := p.Wait(); err != nil || got.Code != 0 || !regexp.MustCompile(x.want).MatchString(got.Unfinished) {
+				t.Errorf("result = %+v (%v), want code 0 and the unfinished work %s", got, err, x.want)
+			}
+		})
+	}
+}

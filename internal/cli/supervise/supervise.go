@@ -15,8 +15,8 @@
 // the command has already received it.
 //
 // The package does not protect against the supervisor and the watchdog being killed together, and
-// cannot kill another user's processes. A paused process that cannot be traced, and that somebody else
-// continues, runs until the watchdog notices.
+// cannot kill another user's processes. It waits for those in the command's group while the lease lasts.
+// A paused process that cannot be traced, and that somebody else continues, runs until the watchdog notices.
 //
 // # Portable mode
 //
@@ -82,7 +82,7 @@ type Event struct {
 	// Stopped is the signal that stopped the command, or 0 for other events. The caller should
 	// call Suspend, because the shell waits for the supervisor to stop too.
 	Stopped syscall.Signal
-	// Slow describes a process that was killed but has not exited yet.
+	// Slow describes a process that delays the release: it was killed but has not exited yet, or it cannot be killed.
 	Slow string
 	// Paused means that the watchdog has stopped the command and all its descendants, and Resumed that it has continued them.
 	Paused, Resumed bool
@@ -100,6 +100,7 @@ type Result struct {
 	Killed       bool           // the watchdog sent SIGKILL because the lease was lost or nearly lost
 	WatchdogDied bool           // the watchdog was killed, which also killed the command
 	Leftovers    string         // names the descendants that were killed because they outlasted Command.Linger
+	Unfinished   string         // names those of them that were neither daemons nor sleep, and so were probably still working
 	Left         []string       // descendants that could not be killed
 
 	PauseFailure PauseFailure // why the command was killed although it had a MaxPause, or 0

@@ -100,7 +100,7 @@ func TestNothingOutlivesTheCommand(t *testing.T) {
 			s, p, family := startProcessTree(t)
 			x.end(s, p)
 			got, err := p.Wait()
-			got.Leftovers = "" // see TestRunWithLeftovers
+			got.Leftovers, got.Unfinished = "", "" // see TestRunWithLeftovers
 			if err != nil || !reflect.DeepEqual(got, x.want) {
 				t.Errorf("%+v (%v), want %+v", got, err, x.want)
 			}

@@ -3,9 +3,11 @@
 package run
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -13,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -140,7 +143,9 @@ func TestRunKillsForkChain(t *testing.T) {
 	if err := os.WriteFile(script, []byte(link), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s.Must("run", "job", "--", "sh", "-c", "sh "+script+"; sleep 0.2")
+	if out, code := s.Try("run", "job", "--", "sh", "-c", "sh "+script+"; sleep 0.2"); code != 0 && !strings.Contains(out, "killed unfinished") {
+		t.Errorf("exit code %d: %s", code, out)
+	}
 	if out, _ := exec.Command("pgrep", "-f", script).Output(); len(out) > 0 {
 		t.Errorf("still running: %s", out)
 	}
@@ -165,7 +170,15 @@ func TestRunAsInit(t *testing.T) {
 // permitted to kill it.
 const rootEnv = "DISTLOCK_TEST_ROOT"
 
+// daemonEnv makes that process also start its own session.
+const daemonEnv = "DISTLOCK_TEST_DAEMON"
+
 func becomeRoot(ready string) error {
+	if os.Getenv(daemonEnv) != "" {
+		if _, err := syscall.Setsid(); err != nil {
+			return err
+		}
+	}
 	if err := syscall.Setgid(0); err != nil {
 		return err
 	}
@@ -200,12 +213,53 @@ func runWithRootProcess(t *testing.T, s *process.Server, script string, flags ..
 	return cmd, dir
 }
 
-// TestRunCannotKill checks that distlock names a process that it is not permitted to kill, and
+// TestRunWaitsForWhatItCannotKill stands for a step under sudo that outlives its script. The run keeps the lock
+// until that process exits or the lock is lost.
+func TestRunWaitsForWhatItCannotKill(t *testing.T) {
+	t.Parallel()
+	for name, wantCode := range map[string]int{"it exits": 5, "the lock is broken": 76} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := process.StartServer(t, "--in-memory")
+			cmd, dir := runWithRootProcess(t, s, "exit 5", "--ttl", "1h")
+			stderr, err := cmd.StderrPipe()
+			if err := errors.Join(err, cmd.Start()); err != nil {
+				t.Fatal(err)
+			}
+			pid := process.ReadPID(t, dir+"/ready")
+			stop := sync.OnceFunc(func() { syscall.Kill(pid, syscall.SIGKILL) })
+			defer stop()
+			lines := bufio.NewReader(stderr)
+			if line, _ := lines.ReadString('\n'); !strings.Contains(line, "waiting for unkillable process") {
+				t.Fatalf("first message = %q, want one about the wait", line)
+			}
+			if out, code := s.Try("run", "job", "-n", "--", "true"); code != 75 {
+				t.Errorf("another run: exit code %d, want 75: %s", code, out)
+			}
+			if wantCode == 76 {
+				s.Must("lock", "break", "job")
+			} else {
+				stop()
+			}
+			rest, _ := io.ReadAll(lines)
+			if code := process.ExitCode(cmd.Wait()); code != wantCode || bytes.Contains(rest, []byte("still held")) {
+				t.Errorf("exit code %d and output %q, want %d", code, rest, wantCode)
+			}
+			s.Must("run", "job", "-n", "--", "true")
+		})
+	}
+}
+
+// TestRunCannotKill checks that distlock names a daemon that it is not permitted to kill, and
 // lets the lock expire instead of releasing it.
 func TestRunCannotKill(t *testing.T) {
 	t.Parallel()
+	if portable {
+		t.Skip("a daemon escapes the portable mode")
+	}
 	s := process.StartServer(t, "--in-memory")
 	cmd, dir := runWithRootProcess(t, s, "exit 5", "--ttl", "1h")
+	cmd.Env = append(cmd.Env, daemonEnv+"=1")
 	out, err := cmd.CombinedOutput()
 	pid := process.ReadPID(t, dir+"/ready")
 	defer syscall.Kill(pid, syscall.SIGKILL)
@@ -213,10 +267,6 @@ func TestRunCannotKill(t *testing.T) {
 		t.Errorf("exit code %d, want 76", code)
 	}
 	survivor := fmt.Sprintf("process %d (root) owned by root", pid)
-	if portable {
-		group, _ := syscall.Getpgid(pid)
-		survivor = fmt.Sprint("process group ", group)
-	}
 	if want := "distlock: not permitted to kill " + survivor + `: lock "job" is still held and will expire in `; !strings.Contains(string(out), want) {
 		t.Errorf("got %q, want %q", out, want)
 	}
