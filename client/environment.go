@@ -47,6 +47,8 @@ func endpointsFromEnv() ([]string, error) {
 	switch {
 	case !isSet && hasContext:
 		return nil, invalidVariable("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_ENDPOINTS")
+	case !isSet && os.Getenv("DISTLOCK_ENDPOINT") != "":
+		return nil, invalid("DISTLOCK_ENDPOINT", "DISTLOCK_ENDPOINT does not select a server; set DISTLOCK_ENDPOINTS instead")
 	case !isSet:
 		return nil, nil
 	case list == "":

@@ -28,6 +28,9 @@ import (
 // fromVariables is the endpoint that makes a program create its client from the environment.
 const fromVariables = "variables"
 
+// nearMiss names the case that lacks the variable with the server's address.
+const nearMiss = "near miss"
+
 const misplacedAdvice = "rename that variable to DISTLOCK_BEARER_TOKEN"
 
 // variableCases acquire a lock with these variables. $good is a token that may do so, $goodFile contains it,
@@ -46,6 +49,12 @@ var variableCases = []struct {
 		fails: []string{"DISTLOCK_BEARER_TOKEN", "DISTLOCK_TOKEN_FILE", "unset one"},
 	},
 	{name: "two words", variables: []string{"DISTLOCK_BEARER_TOKEN=Bearer $good"}, fails: []string{"DISTLOCK_BEARER_TOKEN", "exactly one token"}},
+	{name: "quoted token", variables: []string{`DISTLOCK_BEARER_TOKEN="$good"`}, fails: []string{"in quotes"}, omits: "revoked"},
+	{name: "quoted file", variables: []string{"DISTLOCK_TOKEN_FILE=$quotedFile"}, fails: []string{"in quotes"}, omits: "revoked"},
+	{name: "quoted endpoint", variables: []string{"$addressVariable='$address'"}, fails: []string{"remove the quotes"}},
+	{name: "spaces", variables: []string{"$addressVariable=$address $address"}, fails: []string{"separate endpoints with commas"}},
+	{name: "semicolons", variables: []string{"$addressVariable=$address;$address"}, fails: []string{"separate endpoints with commas"}},
+	{name: nearMiss, variables: []string{"DISTLOCK_ENDPOINT=$address"}, fails: []string{"does not select a server; set DISTLOCK_ENDPOINTS"}},
 	{
 		name: "no credentials", variables: []string{"DISTLOCK_BEARER_TOKEN=", "DISTLOCK_TOKEN=42"},
 		fails: []string{"no credentials were sent", "DISTLOCK_BEARER_TOKEN", "DISTLOCK_TOKEN_FILE"}, omits: misplacedAdvice,
@@ -67,6 +76,7 @@ func TestVariables(t *testing.T) {
 	}
 	t.Parallel()
 	address, secrets := startWithPolicy(t)
+	secrets["addressVariable"], secrets["address"], _ = strings.Cut(address, "=")
 	players := map[string]acquireFunc{"client": acquireWithProgram}
 	if *program == "" && fullTier {
 		players["run"] = acquireWithRun(t)
@@ -78,6 +88,9 @@ func TestVariables(t *testing.T) {
 			}
 			t.Run(player+"/"+c.name, func(t *testing.T) {
 				variables := []string{address}
+				if c.name == nearMiss {
+					variables = nil
+				}
 				for _, v := range c.variables {
 					variables = append(variables, os.Expand(v, func(name string) string { return secrets[name] }))
 				}
@@ -101,14 +114,15 @@ func startWithPolicy(t *testing.T) (address string, secrets map[string]string) {
 	dir := t.TempDir()
 	good, goodEntry := auth.NewToken("good", time.Time{})
 	weak, weakEntry := auth.NewToken("weak", time.Time{})
-	secrets = map[string]string{"good": good, "weak": weak, "goodFile": filepath.Join(dir, "good")}
+	secrets = map[string]string{"good": good, "weak": weak, "goodFile": filepath.Join(dir, "good"), "quotedFile": filepath.Join(dir, "quoted")}
 	cfg := server.Config{
 		Address: "127.0.0.1", HTTPAddress: "127.0.0.1:0", InMemory: true, DrainTimeout: time.Second, Clock: clockwork.NewRealClock(),
 		Tokens: filepath.Join(dir, "tokens"), Policy: filepath.Join(dir, "policy"),
 	}
 	const policy = `{roles: {jobs: {rules: [{prefix: "", allow: [acquire]}]}}, bindings: [{role: jobs, principals: ["token:good"]}]}`
 	entries := goodEntry.String() + "\n" + weakEntry.String()
-	err := errors.Join(replaceFile(cfg.Policy, policy), replaceFile(secrets["goodFile"], good), replaceFile(cfg.Tokens, entries))
+	err := errors.Join(replaceFile(cfg.Policy, policy), replaceFile(secrets["goodFile"], good), replaceFile(cfg.Tokens, entries),
+		replaceFile(secrets["quotedFile"], "'"+good+"'"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,9 @@ function urls(scheme: string): string[] {
   const { DISTLOCK_URL: list, DISTLOCK_ENDPOINTS: endpoints, DISTLOCK_CONTEXT: context } = process.env;
   if (list !== undefined) return validate.endpoints(list, "DISTLOCK_URL");
   if (endpoints === undefined && context !== undefined) throw invalid("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_URL");
+  if (endpoints === undefined && process.env.DISTLOCK_ENDPOINT) throw invalid("DISTLOCK_ENDPOINT", "does not select a server; set DISTLOCK_ENDPOINTS instead");
   return (endpoints ?? "localhost:50051").split(",").map((endpoint) => {
+    validate.singleEndpoint("DISTLOCK_ENDPOINTS", endpoint);
     // With another gRPC port, the default HTTP port may belong to a different cluster on the same host.
     const host = /^([\w.-]+|\[[\da-f:.]+\]):50051$/i.exec(endpoint.trim())?.[1];
     if (!host) throw invalid("DISTLOCK_ENDPOINTS", `the HTTP address of ${JSON.stringify(endpoint)} is unknown; set DISTLOCK_URL to the servers' URLs`);

@@ -116,6 +116,9 @@ func checkFlagValue(f *pflag.Flag, from, text string) error {
 	if list, ok := f.Value.(pflag.SliceValue); ok && slices.Contains(list.GetSlice(), "") {
 		return Usage("%s has an empty element: set a value or remove the extra comma", from)
 	}
+	if f.Name == "endpoints" && strings.Contains(strings.TrimSpace(text), "\n") { // pflag reads only the first line
+		return Usage("%s has several lines: separate endpoints with commas", from)
+	}
 	if IsPathFlag(f) && (text[0] == '~' || strings.Contains(text, "$")) {
 		if _, err := os.Lstat(text); err != nil {
 			return Usage("%s: %q was not expanded by a shell: use the full path, or create it first if the name is literal", from, text)

@@ -142,6 +142,10 @@ func similarCommand(cmd *cobra.Command, groups []*cobra.Command, word string) st
 
 // FlagAdvice says what to write instead of an unknown flag, whose name has no dashes.
 func FlagAdvice(cmd *cobra.Command, name string) string {
+	isToken := slices.Contains([]string{"bearer-token", "bearer", "token", "auth-token", "access-token", "api-key"}, name)
+	if isToken && cmd.Flags().Lookup("token-file") != nil {
+		return "to pass a bearer token, set DISTLOCK_BEARER_TOKEN or use --token-file, because ps shows flags"
+	}
 	for _, usage := range meanings(flagSynonyms, name) {
 		ours, _, _ := strings.Cut(usage, " ")
 		if flag := cmd.Flags().Lookup(ours); flag != nil && !flag.Hidden {

@@ -52,7 +52,7 @@ final class Arguments {
         if (url.contains("@")) {
             throw new IllegalArgumentException("an endpoint must not contain credentials; use a bearer token or a client certificate");
         }
-        if (url.matches("https?://([^/]*,.*|.*,\\s*https?://.*)")) {
+        if (url.matches("https?://([^/]*,.*|.*[,;\\s]\\s*https?://.*)")) {
             throw invalidEndpoint(url, "pass each URL separately");
         }
         if (!url.matches("(?s)https?://.+")) {

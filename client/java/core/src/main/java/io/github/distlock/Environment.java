@@ -73,12 +73,16 @@ final class Environment {
         boolean tls = requestsTls() || hasTlsFiles;
         String urls = variables.get("DISTLOCK_URL");
         if (urls != null) {
-            return split(urls).map(url -> endpoint("DISTLOCK_URL", url, tls)).toList();
+            return split("DISTLOCK_URL", urls).map(url -> endpoint("DISTLOCK_URL", url, tls)).toList();
         }
         if (variables.containsKey("DISTLOCK_CONTEXT") && !variables.containsKey("DISTLOCK_ENDPOINTS")) {
             throw invalid("DISTLOCK_CONTEXT", "only the command line reads contexts; set DISTLOCK_URL");
         }
-        return split(variables.getOrDefault("DISTLOCK_ENDPOINTS", "localhost:50051")).map(address -> httpPortOf(address, tls)).toList();
+        if (!text("DISTLOCK_ENDPOINT").isEmpty() && !variables.containsKey("DISTLOCK_ENDPOINTS")) {
+            throw invalid("DISTLOCK_ENDPOINT", "does not select a server; set DISTLOCK_ENDPOINTS instead");
+        }
+        String addresses = variables.getOrDefault("DISTLOCK_ENDPOINTS", "localhost:50051");
+        return split("DISTLOCK_ENDPOINTS", addresses).map(address -> httpPortOf(address, tls)).toList();
     }
 
     private boolean requestsTls() {
@@ -123,8 +127,15 @@ final class Environment {
         return Duration.ofNanos(nanos.longValue());
     }
 
-    private static Stream<String> split(String list) {
-        return Stream.of(list.split(",", -1)).map(String::strip);
+    private static Stream<String> split(String variable, String list) {
+        if (list.contains("\"") || list.contains("'")) {
+            throw invalid(variable, "remove the quotes");
+        }
+        List<String> entries = Stream.of(list.split(",", -1)).map(String::strip).toList();
+        if (entries.stream().anyMatch(entry -> entry.matches("(?s).*[;\\s].*"))) {
+            throw invalid(variable, "separate endpoints with commas");
+        }
+        return entries.stream();
     }
 
     private String text(String variable) {

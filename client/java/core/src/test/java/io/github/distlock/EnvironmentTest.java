@@ -31,6 +31,7 @@ class EnvironmentTest {
                 "DISTLOCK_TLS", List.of("yes"), "DISTLOCK_TLS_CERT", List.of("a.crt"), "DISTLOCK_TLS_KEY", List.of("a.key"),
                 "DISTLOCK_TIMEOUT", List.of("0", "-1s", "soon", "1s2", "99999999999999999999h"))
                 .forEach((variable, values) -> values.forEach(value -> assertInvalid(variable, Map.of(variable, value))));
+        assertInvalid("with commas", Map.of("DISTLOCK_URL", "http://a:1/;http://b:1"));
         assertInvalid("https://", Map.of("DISTLOCK_URL", "http://a", "DISTLOCK_TLS", "1"));
     }
 
