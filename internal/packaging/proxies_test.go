@@ -16,7 +16,7 @@ func (n *network) useProxies() {
 	stop := n.startProxy("haproxy", "global\n  maxconn 100\n  stats socket ipv4@:50062\n"+balancer, "-db -f")
 	// HAProxy counts a server as up until its first check, so wait for the checks.
 	n.await(`test "$(echo 'show stat' | curl -s telnet://lock1.example.com:50062 | grep -c L7OK)" = 3`)
-	n.sh("workstation", "distlock run proxied --context prod --endpoints lock1.example.com:50061 -- true")
+	n.sh("workstation", "distlock run proxied --context prod --token-file admin.token --endpoints lock1.example.com:50061 -- true")
 	stop()
 
 	locations := documented(n.t, "docs/console.md", "proxy_pass") + documented(n.t, "docs/http.md", "proxy_pass")
