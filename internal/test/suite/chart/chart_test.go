@@ -27,8 +27,15 @@ const (
 	chart  = deploy + "/helm/distlock"
 )
 
-// template returns the output of helm template. values is a YAML document.
-func template(chart, release, values string, flags ...string) (string, error) {
+// template returns the output of helm template. values is a YAML document. The current chart gets the address that it requires.
+func template(dir, release, values string, flags ...string) (string, error) {
+	if dir == chart {
+		flags = append([]string{"--set=settings.address=0.0.0.0"}, flags...)
+	}
+	return templateExactly(dir, release, values, flags...)
+}
+
+func templateExactly(chart, release, values string, flags ...string) (string, error) {
 	cmd := exec.Command("helm", append([]string{"template", release, chart, "--namespace=default", "--values=-"}, flags...)...)
 	cmd.Stdin, cmd.Env = strings.NewReader(values), []string{"KUBECONFIG=" + os.DevNull}
 	out, err := cmd.CombinedOutput()
@@ -105,7 +112,8 @@ const (
 
 func TestManifestsAreUpToDate(t *testing.T) {
 	const install = "Before you apply a copy, set the images\n# and create the Secret distlock-peers, as docs/kubernetes.md describes. " +
-		"Before you apply a changed\n# image, delete the completed Job."
+		"Before you apply a changed\n# image, delete the completed Job.\n#\n" +
+		"# --address=0.0.0.0 lets every pod acquire and break locks. To restrict that, set up TLS and a policy."
 	for _, c := range []struct {
 		file, advice string
 		flags        []string
@@ -125,6 +133,28 @@ func TestManifestsAreUpToDate(t *testing.T) {
 		got, err := os.ReadFile(file)
 		if string(got) != want {
 			t.Errorf("%s is stale (%v): run make chart REWRITE=1", c.file, err)
+		}
+	}
+}
+
+func TestAccessMustBeChosen(t *testing.T) {
+	const tls = "tls-cert: a, tls-client-ca: b"
+	for values, want := range map[string]string{
+		"":                                               "set settings.address=0.0.0.0",
+		"settings: null":                                 "set settings.address=0.0.0.0",
+		"settings: {address: 127.0.0.1}":                 "must be 0.0.0.0",
+		"settings: {address: '::', tokens: a}":           "settings.tokens protects nothing",
+		"settings: {address: '::', issuers: a}":          "settings.issuers protects nothing",
+		"settings: {address: '::', " + tls + "}":         "settings.tls-client-auth=none",
+		"settings: {tls-client-auth: none, " + tls + "}": "set settings.address=0.0.0.0",
+		"settings: {address: '::', tls-client-auth: none, " + tls + "}": "",
+		"settings: {policy: a, tokens: b, " + tls + "}":                 "",
+		"workloadIdentity: {enabled: true}\nsettings: {" + tls + "}":    "",
+		"extraEnv: [{name: DISTLOCK_POLICY, value: a}]":                 "",
+	} {
+		_, err := templateExactly(chart, "locks", values)
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("error for %q = %v, want %q", values, err, want)
 		}
 	}
 }

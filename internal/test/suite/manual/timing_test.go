@@ -33,8 +33,8 @@ var postconditions = map[string]string{
 	"distlock lock acquire orders/7 --owner carol":        "grep -q granted events",
 
 	// Bob has joined the queue, or has finished.
-	"distlock run orders/42 --owner bob -- true 2>/dev/null &":         "distlock lock get orders/42 | grep -q ^waits",
-	"distlock lock break orders/42 --token 1 --by dave --reason stuck": "distlock lock get orders/42 | grep -q free",
+	"distlock run orders/42 --owner bob -- true 2>/dev/null &": "distlock lock get orders/42 | grep -q ^waits",
+	"distlock lock break orders/42 --by dave --reason stuck":   "distlock lock get orders/42 | grep -q free",
 
 	// Each waiter has joined the queue before the next command.
 	"distlock run ledger rates --owner bob -- true 2>/dev/null &": "distlock lock get rates | grep -q '^waits 1'",
