@@ -1,6 +1,8 @@
 # Generated from docs/deploy/helm/distlock with members=3. Before you apply a copy, set the images
 # and create the Secret distlock-peers, as docs/kubernetes.md describes. Before you apply a changed
 # image, delete the completed Job.
+#
+# --address=0.0.0.0 lets every pod acquire and break locks. To restrict that, set up TLS and a policy.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -174,6 +176,7 @@ spec:
             - --peer-cert=/etc/distlock/peers/$(POD_NAME).crt
             - --peer-key=/etc/distlock/peers/$(POD_NAME).key
             - --peer-ca=/etc/distlock/peers/peer-ca.crt
+            - "--address=0.0.0.0"
           # The bootstrap Job creates this ConfigMap, which says whether to form a cluster or to join one.
           envFrom:
             - configMapRef: {name: distlock-bootstrap}

@@ -272,7 +272,7 @@ func TestSubchart(t *testing.T) {
 	must(t, os.CopyFS(parent+"/charts/distlock", os.DirFS(chart)), os.WriteFile(parent+"/Chart.yaml",
 		[]byte(`{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: distlock, version: ">=0.0.0-0", condition: distlock.enabled}]}`), 0o644))
 	for values, name := range map[string]string{"fullnameOverride: other": "other", "nameOverride: other": "locks-other"} {
-		render(t, parent, "distlock: {enabled: true, "+values+"}").check(t, fields{
+		render(t, parent, "distlock: {enabled: true, settings: {address: 0.0.0.0}, "+values+"}").check(t, fields{
 			"Service/locks":                      "",
 			"Service/" + name + " spec.selector": "instance:" + name,
 			"StatefulSet/" + name:                "secretName:" + name + "-peers",

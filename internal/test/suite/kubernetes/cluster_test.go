@@ -181,7 +181,7 @@ func (r *release) installEarlierChart(values string) (chart string) {
 func testEarlierChart(t *testing.T, r *release) {
 	r.installEarlierChart("")
 	holder := r.startClient("holder", r)
-	r.helm("upgrade", "distlock", r.chart, "--reuse-values")
+	r.helm("upgrade", "distlock", r.chart, "--reuse-values", trustPods)
 	r.awaitRollout()
 	r.awaitBootstrapJobs()
 	holder.checkHold()

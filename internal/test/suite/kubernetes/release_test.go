@@ -28,16 +28,19 @@ func newRelease(t *testing.T) *release {
 	must(t, err)
 	r := &release{namespace: newNamespace(t), chart: chart, image: os.Getenv(imageVariable)}
 	if r.image == "" {
-		r.image = regexp.MustCompile(`image: "(.*)"`).FindStringSubmatch(r.helm("template", chart))[1]
+		r.image = regexp.MustCompile(`image: "(.*)"`).FindStringSubmatch(r.helm("template", chart, trustPods))[1]
 	}
 	r.shell(docBlock(t, "kubernetes.md", "sh peers"))
 	return r
 }
 
+// trustPods is the choice that the current chart requires, and that earlier ones reject.
+const trustPods = "--set=settings.address=0.0.0.0"
+
 // setValues sets the values for install, as YAML. They override those that suit one busy node.
 func (r *release) setValues(values string) {
 	base := fmt.Sprintf("{image: %q, antiAffinity: preferred, resources: {requests: {cpu: 10m, memory: 32Mi}}, settings: {election-timeout: 1s}}", r.image)
-	r.valueFlags = []string{"-f", r.write("base.yaml", base), "-f", r.write("values.yaml", values)}
+	r.valueFlags = []string{trustPods, "-f", r.write("base.yaml", base), "-f", r.write("values.yaml", values)}
 }
 
 // install installs the chart with the documented command, and returns once the cluster has formed.
