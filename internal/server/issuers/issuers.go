@@ -11,6 +11,7 @@ package issuers
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -71,7 +72,11 @@ func (s *Set) Reload() error {
 			return e.fileError(s.cfg.File, err)
 		}
 		old := previous.find(e.url)
-		if old != nil && old.source.origin == e.origin && e.discovers() {
+		isSameOrigin := old != nil && old.source.origin == e.origin
+		if err := source.keys.Load().errIfEmpty(); err != nil && !isSameOrigin { // a file that is in use may withdraw its keys
+			return e.fileError(s.cfg.File, fmt.Errorf("%s: %w", e.keysFile, err))
+		}
+		if isSameOrigin && e.discovers() {
 			source = old.source // keep the fetched keys, because the issuer may be down
 		}
 		next.issuers = append(next.issuers, &issuer{name: e.name, audience: e.audience, source: source})
@@ -80,7 +85,7 @@ func (s *Set) Reload() error {
 	signal(s.reloaded)
 	for _, i := range next.issuers {
 		if !i.source.discovers() {
-			i.source.keys.Load().logSkipped(s.cfg.Logger, i.source.url, previous.keysOf(i.source.url))
+			i.source.keys.Load().logChanges(s.cfg.Logger, i.source.url, previous.keysOf(i.source.url))
 		}
 	}
 	return nil
@@ -135,7 +140,7 @@ func (s *Set) Run(ctx context.Context) {
 type Status struct {
 	Name, URL, Audience string
 	Keys                int
-	Trouble             string // why the last fetch failed; "" if it succeeded
+	Trouble             string // why the last fetch failed or found no keys; "" otherwise
 }
 
 // Status returns the issuers in file order. A nil *Set has none.

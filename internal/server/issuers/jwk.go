@@ -1,6 +1,7 @@
 package issuers
 
 import (
+	"crypto/ecdsa"
 	"crypto/rsa"
 	"encoding/json"
 	"errors"
@@ -53,6 +54,18 @@ func (k jwk) signingKey() (key jose.JSONWebKey, err error) {
 		}
 	}
 	return key, nil
+}
+
+// algorithmsOf returns the algorithms that a key's type and curve allow, whatever its alg field says.
+func algorithmsOf(key jose.JSONWebKey) []jose.SignatureAlgorithm {
+	switch public := key.Key.(type) {
+	case *rsa.PublicKey:
+		return []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512}
+	case *ecdsa.PublicKey:
+		byBits := map[int]jose.SignatureAlgorithm{256: jose.ES256, 384: jose.ES384, 521: jose.ES512}
+		return []jose.SignatureAlgorithm{byBits[public.Params().BitSize]}
+	}
+	return []jose.SignatureAlgorithm{jose.EdDSA}
 }
 
 // essentials returns only the fields that verification uses. go-jose would reject a key for a flaw

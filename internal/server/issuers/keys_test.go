@@ -1,15 +1,22 @@
 package issuers
 
 import (
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/go-jose/go-jose/v4"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
@@ -95,4 +102,88 @@ func TestSkippedKeysAreReportedOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// publish makes the issuer serve body as its JWKS.
+func publish(issuer *jwttest.Issuer, body string) {
+	issuer.Intercept(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == discoveryPath {
+			fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": "%[1]s/keys"}`, issuer.URL)
+			return
+		}
+		fmt.Fprint(w, body)
+	})
+}
+
+func TestOnlyValidDocumentsWithdrawKeys(t *testing.T) {
+	for body, withdraws := range map[string]bool{
+		`{"keys": []}`: true, `{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}`: true,
+		`{}`: false, `null`: false, `{"keys": null}`: false, `{"keys": ["busy"]}`: false, `{"error": "busy"}`: false, `{"keys": [`: false, ``: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			issuer := jwttest.Start(t)
+			issuer.Trust("ca: ca.crt")
+			s, token := run(t, issuer.File), issuer.Token("a", inADay())
+			expect(t, s, "before "+body, token, accepted)
+			publish(issuer, body)
+			advance(refreshInterval)
+			if s.Status()[0].Trouble == "" {
+				t.Errorf("%s: the status reports no trouble", body)
+			}
+			if !withdraws {
+				expect(t, s, body, token, accepted)
+				return
+			}
+			expect(t, s, body, token, retryLater)
+			advance(fetchPause)
+			expect(t, s, body, token, unknownKey)
+			publish(issuer, jwttest.JWKS(t, issuer.Key))
+			advance(retryInterval)
+			expect(t, s, "after "+body, token, accepted)
+		})
+	}
+}
+
+func TestEmptiedFileWithdrawsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		issuer := jwttest.Start(t)
+		issuer.Trust("keys: keys.json")
+		issuer.Write("keys.json", jwttest.JWKS(t, issuer.Key))
+		s, token := run(t, issuer.File), issuer.Token("a", inADay())
+		expect(t, s, "before", token, accepted)
+		issuer.Write("keys.json", `{"keys": []}`)
+		reload(t, s)
+		expect(t, s, "after", token, unknownKey)
+	})
+}
+
+func TestKeysShareAnIDInAnyOrder(t *testing.T) {
+	rsaKey := must(rsa.GenerateKey(rand.Reader, 2048))
+	_, edKey, _ := ed25519.GenerateKey(rand.Reader)
+	synctest.Test(t, func(t *testing.T) {
+		issuer := jwttest.Start(t)
+		issuer.Trust("keys: keys.json")
+		signers := []jwttest.Key{
+			{ID: "one", Algorithm: jose.RS256, Private: rsaKey}, {ID: "one", Algorithm: jose.PS256, Private: rsaKey},
+			{ID: "one", Algorithm: jose.EdDSA, Private: edKey}, jwttest.NewKey(t, "one"),
+			{ID: "one", Algorithm: jose.ES384, Private: must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))},
+		}
+		for _, withAlg := range []bool{true, false} {
+			published := slices.Clone(signers)
+			for i := 0; i < len(published) && !withAlg; i++ {
+				published[i].Algorithm = ""
+			}
+			for range 2 {
+				slices.Reverse(published)
+				issuer.Write("keys.json", jwttest.JWKS(t, published...))
+				s := run(t, issuer.File)
+				for _, key := range signers {
+					for _, key.ID = range []string{"one", ""} {
+						what := fmt.Sprintf("%s with kid %q, published with alg: %v", key.Algorithm, key.ID, withAlg)
+						expect(t, s, what, key.Sign(t, issuer.Claims("a", inADay(), nil), nil), accepted)
+					}
+				}
+			}
+		}
+	})
 }

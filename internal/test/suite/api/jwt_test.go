@@ -100,6 +100,22 @@ func TestStreamEndsWithItsJWT(t *testing.T) {
 	}
 }
 
+func TestStreamEndsWhenKeysAreWithdrawn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		issuer := jwttest.Start(t)
+		issuer.Write("keys.json", jwttest.JWKS(t, issuer.Key))
+		issuer.Trust("keys: keys.json")
+		policy := issuer.Write("policy.yaml", namespacePolicy)
+		r := rig.Start(t, func(c *server.Config) { c.Issuers, c.Policy = issuer.File, policy })
+		stream := rig.Multiplex(t, withBearer(t, issuer.Token("team:a", r.Clock.Now().Add(time.Hour))), r.Conn)
+		synctest.Wait()
+		issuer.Write("keys.json", `{"keys": []}`)
+		r.Reload()
+		_, err := stream.Recv()
+		rig.CheckError(t, err, codes.Unauthenticated, reason.TokenInvalid)
+	})
+}
+
 func TestJWTsInDiagnostics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		issuer, audit := jwttest.Start(t), filepath.Join(t.TempDir(), "audit")
