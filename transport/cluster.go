@@ -62,6 +62,7 @@ func (s *clusterService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.S
 	}
 	if len(list) > 1 {
 		out.Settings = CompareSettings(list)
+		callerOf(ctx).redactSettings(out.Settings)
 	}
 	return out, nil
 }

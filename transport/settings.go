@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/distlock/distlock/lease"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
@@ -11,7 +12,7 @@ import (
 
 // CompareSettings returns the settings on which members disagree. Each setting is compared among
 // the members that report it, so that neither an outage nor an upgrade looks like a difference.
-// Anyone may see the result: it says which members agree, and contains no Setting.Digest.
+// After redactSettings, anyone may see the result: it says which members agree, and contains no Setting.Digest.
 func CompareSettings(members []lease.Member) *pb.SettingsComparison {
 	out := &pb.SettingsComparison{}
 	reported := make(map[string]map[string]lease.Setting) // by name, then by member
@@ -38,6 +39,20 @@ func CompareSettings(members []lease.Member) *pb.SettingsComparison {
 		}
 	}
 	return out
+}
+
+// redactSettings hides the prefixes of --metrics-groups from a caller that may not read the metrics.
+func (c *caller) redactSettings(settings *pb.SettingsComparison) {
+	for _, d := range settings.GetDifferences() {
+		if d.GetName() != "metrics-groups" || c.mayAdminister() == nil {
+			continue
+		}
+		for i, v := range d.GetVariants() {
+			if v.GetValue() != "none" {
+				v.Value = "hidden list " + strconv.Itoa(i+1)
+			}
+		}
+	}
 }
 
 // variantsOf groups the members that have the same setting.

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/distlock/distlock/internal/server/auth"
 	"github.com/distlock/distlock/lease"
 )
 
@@ -43,6 +44,23 @@ func TestCompareSettings(t *testing.T) {
 		}
 		if wire, err := proto.Marshal(result); err != nil || strings.Contains(string(wire), "secret") {
 			t.Errorf("%s: response = %q, %v, want no digest in it", name, wire, err)
+		}
+	}
+}
+
+func TestOnlyAdministratorsSeeDifferingGroups(t *testing.T) {
+	policy, err := auth.Parse([]byte(`bindings: [{role: operator, principals: ["token:op"]}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for principal, want := range map[string]bool{"token:op": true, auth.Anonymous: false} {
+		settings := CompareSettings([]lease.Member{
+			{ID: "n1", Settings: map[string]lease.Setting{"metrics-groups": {Value: "merger/"}}},
+			{ID: "n2", Settings: map[string]lease.Setting{"metrics-groups": {Value: "none"}}},
+		})
+		(&caller{rights: policy.Of(principal)}).redactSettings(settings)
+		if got := strings.Contains(settings.String(), "merger/"); got != want || len(settings.GetDifferences()) != 1 {
+			t.Errorf("%s sees %v; want one difference, with the prefix: %v", principal, settings, want)
 		}
 	}
 }

@@ -411,6 +411,9 @@ func (m *Metrics) Certificate(to string, ends time.Time) {
 	m.expiry.WithLabelValues(to).Set(float64(ends.Unix()))
 }
 
+// IsForConsole reports whether a request gets only the console's metrics, which any caller may see.
+func IsForConsole(r *http.Request) bool { return r.URL.RawQuery == "console" }
+
 // Handler serves /metrics and, if profile is set, Go profiles under /debug/pprof.
 func (m *Metrics) Handler(profile bool) http.Handler {
 	mux := http.NewServeMux()
@@ -419,7 +422,7 @@ func (m *Metrics) Handler(profile bool) http.Handler {
 	plotted.MustRegister(m.commits, m.syncs)
 	forConsole, all := promhttp.HandlerFor(plotted, promhttp.HandlerOpts{}), promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.RawQuery == "console" {
+		if IsForConsole(r) {
 			forConsole.ServeHTTP(w, r)
 			return
 		}

@@ -288,9 +288,9 @@ func TestHTTPAuthentication(t *testing.T) {
 		if h := resp.GetLock().GetHolders(); len(h) != 1 || h[0].GetPrincipal() != "token:ann" {
 			t.Errorf("held by %v, %v", h, err)
 		}
-		// Metrics are open to every caller that does not present an invalid token.
+		// The console's metrics are open to every caller that does not present an invalid token.
 		for token, code := range map[string]int{"": 200, "Basic YTpi": 200, "Bearer wrong": 401, op: 200} {
-			if got := g.DoHTTP(rig.Soon(t), "/metrics", "", header("Authorization", token)); got.Code != code {
+			if got := g.DoHTTP(rig.Soon(t), "/metrics?console", "", header("Authorization", token)); got.Code != code {
 				t.Errorf("metrics with %.10q: %d", token, got.Code)
 			}
 			if got := g.DoHTTP(rig.Soon(t), "/readyz", "", header("Authorization", token)); got.Code != 200 {
