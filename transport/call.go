@@ -85,6 +85,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	s.unaryCalls.Add(1)
 	defer s.unaryCalls.Add(-1)
 	c := callOf(ctx)
+	defer func() { err = c.conn.fitTrailers(err) }()
 	if c.overLimit {
 		return nil, c.vouchForRefusal(s.rejectOverLimit(c))
 	}
@@ -179,6 +180,7 @@ func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
 func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	defer recoverCall(s.cfg.Logger, info.FullMethod, &err)
 	c := callOf(in.Context())
+	defer func() { err = c.conn.fitTrailers(err) }()
 	if c.overLimit {
 		return s.rejectOverLimit(c)
 	}
