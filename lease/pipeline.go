@@ -28,7 +28,8 @@ type Port struct {
 	// excluding parked ones. It changes only with mu held. outstanding counts the operations,
 	// including parked ones.
 	load, outstanding atomic.Int64
-	deposed           atomic.Bool // see IsDeposed
+	deposed           atomic.Bool  // see IsDeposed
+	unsent            atomic.Int64 // the bytes of replies that have not been Sent
 
 	// Only the loop writes closed and err, so it may read them without mu.
 	mu      sync.Mutex
@@ -64,15 +65,19 @@ type Loss struct {
 const maxLosses = 1 << 15
 
 // Share holds the limits that all ports of one connection share: on parked acquisitions, on
-// other outstanding operations, and on pending commands (an eighth of the backlog).
+// other outstanding operations, on unsent replies, and on pending commands (an eighth of the backlog).
 type Share struct {
 	waits int
 	max   int64
 	load  atomic.Int64
 	room  chan struct{} // has a buffer of one; signals that load has dropped
 
+	unsent atomic.Int64 // the sum of Port.unsent
+
 	// Owned by the loop.
 	parked, pending int
+	deferred        []*confirmation // see deferRenewal
+	isResuming      bool            // deferRenewal has put a resumption into the inbox
 }
 
 // NewShare returns a share that allows at most waits parked acquisitions and about bound other
@@ -82,11 +87,23 @@ func NewShare(waits, bound int) *Share {
 }
 
 // UnderWay returns the approximate number of outstanding operations, excluding parked ones.
-func (s *Share) UnderWay() int { return int(s.load.Load()) }
+// Large unsent replies count as many operations.
+func (s *Share) UnderWay() int { return int(s.load.Load() + s.unsent.Load()/weightBytes) }
+
+// While all ports together have more than crowdedLoad, each share is limited to crowdedShareLoad.
+const crowdedLoad, crowdedShareLoad = 1 << 17, 1 << 10
+
+// shareMax returns the load of the port's share at which Room blocks.
+func (p *Port) shareMax() int64 {
+	if p.m.portLoad.Load() > crowdedLoad {
+		return min(p.share.max, crowdedShareLoad)
+	}
+	return p.share.max
+}
 
 // NewPort returns a port that allows outstanding operations with a total weight of about
-// bound, excluding parked ones. An Acquire weighs one per name, and a KeepAlive one per 64
-// leases. All ports of a connection use the same share.
+// bound, excluding parked ones. An Acquire weighs one per name, a KeepAlive one per 64
+// leases, and an Abandon one per 16 requests. All ports of a connection use the same share.
 func (m *Manager) NewPort(bound int, share *Share) *Port {
 	return &Port{
 		m: m, number: max(m.ports.Add(1), 1), max: int64(bound), share: share,
@@ -129,6 +146,12 @@ func (b *Batch) Add(tag uint64, op Operation) {
 	b.inputs = append(b.inputs, t)
 }
 
+// IsFull reports whether the batch uses up the port's room. Submit it then, and wait for Room again.
+func (b *Batch) IsFull() bool {
+	p := b.port
+	return b.weight+p.load.Load() >= p.max || b.weight+p.share.load.Load() >= p.shareMax()
+}
+
 // Refuse replies to an operation with err, without attempting it.
 func (b *Batch) Refuse(tag uint64, err error) {
 	b.ops++
@@ -151,7 +174,7 @@ func (p *Port) Room(ctx context.Context) error {
 	for shared := false; ; {
 		var room <-chan struct{}
 		if p.load.Load() < p.max {
-			if p.share.load.Load() < p.share.max {
+			if p.share.load.Load() < p.shareMax() {
 				if shared { // another port's reader may be able to proceed too
 					wake(p.share.room)
 				}
@@ -266,13 +289,17 @@ func (p *Port) addLoadLocked(weight int64) {
 		return
 	}
 	own, all := p.load.Add(weight), p.share.load.Add(weight)
-	if own < p.max && own-weight >= p.max {
+	p.m.portLoad.Add(weight)
+	if fellBelow(p.max, own, weight) {
 		wake(p.room)
 	}
-	if all < p.share.max && all-weight >= p.share.max {
+	if fellBelow(p.share.max, all, weight) || fellBelow(crowdedShareLoad, all, weight) {
 		wake(p.share.room)
 	}
 }
+
+// fellBelow reports whether the change that led to value has taken it below limit.
+func fellBelow(limit, value, change int64) bool { return value < limit && value-change >= limit }
 
 // Ready signals that there may be something to Take.
 func (p *Port) Ready() <-chan struct{} { return p.ready }
@@ -286,8 +313,16 @@ func (p *Port) Take(replies []Reply, losses []Loss) ([]Reply, []Loss) {
 	replies, p.out = p.out, replies[:0]
 	losses, p.losses = p.losses, losses[:0]
 	p.mu.Unlock()
+	var explained int64 // by timeouts, of which any number may be waiting
 	for i := range replies {
-		replies[i].complete()
+		r := &replies[i]
+		if r.finish == nil {
+			continue
+		}
+		r.complete()
+		if explained += r.size(); explained > maxShareUnsent {
+			r.Err = withBriefExplanation(r.Err)
+		}
 	}
 	return replies, losses
 }
@@ -303,9 +338,13 @@ func (p *Port) Recalls() []Recall {
 
 // Sent records that replies were sent to the caller, which frees their capacity.
 func (p *Port) Sent(replies []Reply) {
-	var weight int64
+	var weight, bytes int64
 	for i := range replies {
 		weight += replies[i].weight
+		bytes += replies[i].bytes
+	}
+	if p.addUnsent(-bytes) {
+		p.m.inbox.put(resumption{p.share})
 	}
 	p.outstanding.Add(-int64(len(replies)))
 	p.addLoad(-weight)
@@ -339,6 +378,8 @@ func (c *closing) handle(l *loop) {
 	p.mu.Unlock()
 	p.staged, p.lost, p.recalled = nil, nil, nil
 	delete(l.streams, p.number)
+	p.addUnsent(-p.unsent.Load())
+	resumption{p.share}.handle(l)
 	for _, tag := range slices.Sorted(maps.Keys(p.open)) {
 		(&leave{call: p.open[tag], lost: c.lost}).handle(l)
 	}
@@ -407,6 +448,7 @@ func (p *Port) finish(c *call) {
 // stage queues a reply until the end of the turn.
 func (p *Port) stage(l *loop, r *Reply) {
 	if !p.closed {
+		p.countUnsent(r)
 		p.staged = append(p.staged, *r)
 		p.markDirty(l)
 	}
