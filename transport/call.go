@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/distlock/distlock/lease"
-	original "github.com/distlock/distlock/proto/distlock"
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 	"github.com/distlock/distlock/transport/limits"
 )
@@ -32,6 +31,8 @@ type call struct {
 	caller    caller          // set by the interceptors, except for public methods
 	// mayBeQueued means that a leader may have queued the call's Acquire before it was deposed.
 	mayBeQueued bool
+	// unreserve returns what reserveLarge has taken of the server's budget; nil for most calls.
+	unreserve func()
 }
 
 const maxHeaderBytes = 16 << 10
@@ -86,6 +87,7 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	defer s.unaryCalls.Add(-1)
 	c := callOf(ctx)
 	defer func() { err = c.conn.fitTrailers(err) }()
+	defer c.releaseLarge()
 	if c.overLimit {
 		return nil, c.vouchForRefusal(s.rejectOverLimit(c))
 	}
@@ -118,10 +120,15 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 	if err := checkText(req); err != nil {
 		return nil, err
 	}
-	if err := reserveResponse(ctx, c.limited, req); err != nil {
+	if err := c.reserve(ctx, req); err != nil {
 		return nil, err
 	}
-	c.limited.Consumed(proto.Size(req.(proto.Message)))
+	if c.unreserve != nil { // the manager would go on with a canceled batch, so it must keep its reservation
+		var cancel func()
+		ctx, cancel = s.outliveClient(ctx)
+		defer cancel()
+	}
+	c.consume(req.(proto.Message))
 	work := s.work.forRequest(req)
 	if err := work.enter(ctx); err != nil {
 		return nil, err
@@ -149,30 +156,6 @@ func (s *Server) admit(c *call) (err error) {
 		c.conn.attributeTo(c.caller.principal)
 	}
 	return s.cluster.check(c, s.cfg.Manager)
-}
-
-// smallRenewal is the most leases that a renewal can list and still never wait for memory.
-const smallRenewal = 64
-
-// reserveResponse reserves memory for the response to req if it may be large, waiting if necessary.
-func reserveResponse(ctx context.Context, c *limits.Call, req any) error {
-	switch r := req.(type) {
-	case *original.EmptyRequest: // lists all locks without paging
-		return c.Reserve(ctx, limits.Reads, 8*maxPageBytes)
-	case *pb.ListRequest, *pb.ListLeasesRequest, *pb.HistoryRequest, *pb.ExplainRequest, *pb.ExpectationsRequest:
-		return c.Reserve(ctx, limits.Reads, maxPageBytes)
-	case *pb.ContentionRequest:
-		return c.Reserve(ctx, limits.Reads, contentionBytes(r))
-	case *pb.GetRequest, *pb.GetLeaseRequest:
-		return c.Reserve(ctx, limits.Reads, messageBytes)
-	case *pb.KeepAliveRequest:
-		const idBytes, resultBytes = 8, 400 // the result for an ended lease includes the reason
-		if n := int64(len(r.GetLeaseIds()) + len(r.GetRequestIds())); n > smallRenewal {
-			c.Charge(n * idBytes)
-			return c.Reserve(ctx, limits.Renewals, n*resultBytes)
-		}
-	}
-	return nil
 }
 
 // interceptStream wraps every stream, and cancels it when the server stops. Streams do not

@@ -57,8 +57,21 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	} else if to, ok := e.msg.(encoded); ok {
 		*to.bytes = slices.Grow((*to.bytes)[:0], n)[:n]
 		data.CopyTo(*to.bytes)
-	} else if c.CodecV2.Unmarshal(data, e.msg) != nil {
-		e.err = decodeError(e.msg, data.Materialize())
+	} else {
+		e.err = c.decode(data, e.msg)
+	}
+	return nil
+}
+
+// decode decodes a request, or returns a *lease.InvalidError.
+func (c codec) decode(data mem.BufferSlice, msg any) error {
+	if m, ok := msg.(proto.Message); ok && data.Len() > shortMessage {
+		if err := checkLists(m, data.Materialize()); err != nil {
+			return err
+		}
+	}
+	if c.CodecV2.Unmarshal(data, msg) != nil {
+		return decodeError(msg, data.Materialize())
 	}
 	return nil
 }
@@ -141,11 +154,10 @@ func (s *stream) RecvMsg(msg any) error {
 	if err := receive(s.ServerStream.RecvMsg, msg); err != nil {
 		return err
 	}
-	if to, ok := msg.(encoded); ok {
-		s.call.limited.Consumed(len(*to.bytes))
+	if _, ok := msg.(encoded); ok { // the receiver calls Consumed, because it may keep the message for long
 		return nil
 	}
-	s.call.limited.Consumed(proto.Size(msg.(proto.Message)))
+	s.call.consume(msg.(proto.Message))
 	return checkText(msg)
 }
 

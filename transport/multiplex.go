@@ -26,7 +26,7 @@ const (
 	maxStreamOperations = 8192
 	minStreamOperations = 16
 	// maxConnWaits limits the waiting acquisitions on all streams of a connection, and
-	// maxConnOperations its other operations. A message is always accepted as a whole.
+	// maxConnOperations its other operations. A message that does not fit is submitted in parts.
 	maxConnWaits, maxConnOperations = 65_536, 16_384
 	// maxOperations limits the operations in one message.
 	maxOperations = 8192
@@ -123,6 +123,9 @@ type reader struct {
 	data    []byte
 	decoder wire.Operations
 	ops     operations
+	left    int // operations of data that have not been decoded
+	// hasLongLists means that decoder and ops may have grown too much for an idle stream to keep.
+	hasLongLists bool
 }
 
 // maxIdleBuffer limits the buffer that a stream keeps between messages.
@@ -132,20 +135,42 @@ const maxIdleBuffer = 16 << 10
 func (r *reader) run(ctx context.Context) (err error) {
 	defer recoverCall(r.cfg.Logger, pb.StreamService_Multiplex_FullMethodName, &err)
 	for {
-		if cap(r.data) > maxIdleBuffer {
-			r.data = nil
-		}
 		if err := r.port.Room(ctx); err != nil {
 			return err
 		}
 		if err := r.stream.RecvMsg(encoded{&r.data}); err != nil {
 			return err
 		}
+		if err := r.submitMessage(ctx); err != nil {
+			return err
+		}
+		r.caller.call.limited.Consumed(len(r.data))
+		if cap(r.data) > maxIdleBuffer || r.hasLongLists {
+			r.data, r.decoder, r.ops, r.hasLongLists = nil, wire.Operations{}, operations{}, false
+		}
+	}
+}
+
+// submitMessage submits the operations in r.data, each as soon as the port has room for it.
+func (r *reader) submitMessage(ctx context.Context) (err error) {
+	if r.left, err = r.decoder.Reset(r.data); err != nil {
+		return decodeError(&pb.MultiplexRequest{}, r.data)
+	}
+	if r.left > maxOperations {
+		return &lease.InvalidError{Field: "operations", Msg: "must be at most " + strconv.Itoa(maxOperations) + ", got " + strconv.Itoa(r.left)}
+	}
+	for {
 		batch, err := r.decode(ctx)
 		if err != nil {
 			return err
 		}
 		r.submit(batch)
+		if r.left == 0 {
+			return nil
+		}
+		if err := r.port.Room(ctx); err != nil {
+			return err
+		}
 	}
 }
 
@@ -165,7 +190,7 @@ func (r *reader) submit(batch *lease.Batch) {
 	}
 }
 
-// decode returns the operations of the message in r.data.
+// decode returns as many of the remaining operations as the port has room for.
 func (r *reader) decode(ctx context.Context) (*lease.Batch, error) {
 	if err := r.work.enter(ctx); err != nil {
 		return nil, err
@@ -174,27 +199,37 @@ func (r *reader) decode(ctx context.Context) (*lease.Batch, error) {
 	if err := r.caller.refresh(); err != nil {
 		return nil, err
 	}
-	n, err := r.decoder.Reset(r.data)
-	if err != nil {
-		return nil, decodeError(&pb.MultiplexRequest{}, r.data)
+	const typicalBatch = 256
+	batch := r.port.Batch(min(r.left, typicalBatch))
+	for ; r.left > 0 && !batch.IsFull(); r.left-- {
+		if err := r.add(ctx, batch, r.decoder.Next()); err != nil {
+			return nil, err
+		}
 	}
-	if n > maxOperations {
-		return nil, &lease.InvalidError{Field: "operations", Msg: "must be at most " + strconv.Itoa(maxOperations) + ", got " + strconv.Itoa(n)}
-	}
-	batch, long := r.port.Batch(n), hasLongOperation(r.data)
-	err = r.decoder.Each(func(op *pb.Operation) error { return r.add(ctx, batch, op, long) })
-	if _, invalid := errors.AsType[*lease.InvalidError](err); err != nil && !invalid {
-		err = decodeError(&pb.MultiplexRequest{}, r.data)
-	}
-	return batch, err
+	return batch, nil
 }
 
-// add adds an operation to a batch, which does not retain it. If long is true, the operation's
-// strings may exceed their limits and must be checked.
-func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long bool) error {
+var errNoOperationID = &lease.InvalidError{Field: "id", Msg: "must be greater than 0"}
+
+// add adds an encoded operation to a batch, which does not retain it. An error ends the stream.
+func (r *reader) add(ctx context.Context, b *lease.Batch, data []byte) error {
+	long := len(data) > lease.MaxText // the lowest limit on strings
+	r.hasLongLists = r.hasLongLists || len(data) > shortMessage
+	if err := checkLists((*pb.Operation)(nil), data); err != nil {
+		id := wire.OperationID(data)
+		if id == 0 {
+			return errNoOperationID
+		}
+		b.Refuse(id, err)
+		return nil
+	}
+	in, err := r.decoder.Decode(data)
+	if err != nil {
+		return decodeError(&pb.MultiplexRequest{}, r.data)
+	}
 	id := in.GetId()
 	if id == 0 {
-		return &lease.InvalidError{Field: "id", Msg: "must be greater than 0"}
+		return errNoOperationID
 	}
 	if c, ok := in.GetCall().(*pb.Operation_Cancel); ok {
 		b.Cancel(c.Cancel.GetId())
@@ -202,7 +237,6 @@ func (r *reader) add(ctx context.Context, b *lease.Batch, in *pb.Operation, long
 	}
 	req := requestOf(in)
 	var op lease.Operation
-	var err error
 	if long {
 		err = checkText(req)
 	}
@@ -293,6 +327,9 @@ func (w *writer) flush() (err error) {
 			w.caller.auditOwnership(r)
 			w.caller.redact(r)
 		}
+		if kept := r.KeptAlive; kept != nil {
+			w.caller.call.conn.pace((len(kept.Leases) + len(kept.Requests)) / smallRenewal)
+		}
 		answer := w.answer(r)
 		if f := answer.GetFailure(); f != nil {
 			w.cfg.Refused(f.GetReason())
@@ -301,6 +338,7 @@ func (w *writer) flush() (err error) {
 		if *out, err = wire.AppendAnswer(*out, answer); err != nil {
 			return err
 		}
+		r.KeptAlive, r.Err = nil, nil // they may be large, and send may block
 		if len(*out) > messageBytes {
 			if err := w.send(out, w.replies[sent:i+1]); err != nil {
 				return err
@@ -339,6 +377,7 @@ func (w *writer) send(out *[]byte, replies []lease.Reply) error {
 		return err
 	}
 	w.port.Sent(replies)
+	clear(replies)
 	return nil
 }
 

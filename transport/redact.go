@@ -55,6 +55,9 @@ func (c *caller) redactError(err error) error {
 }
 
 func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
+	if r.Ended == nil && r.Name == "" && r.Explain == nil && r.Circle == nil { // a renewal may have 10,000 of these
+		return r
+	}
 	out := *r
 	if e := r.Ended; e != nil && e.Principal != "" && e.Principal != c.principal && !c.rights.May(auth.Read, r.Name) { // an empty name means all locks
 		if r.Reason == machine.ReasonLeaseEnded {

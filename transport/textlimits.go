@@ -6,7 +6,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -63,23 +62,6 @@ func checkText(req any) error {
 		}
 	}
 	return nil
-}
-
-// hasLongOperation reports whether an encoded MultiplexRequest has an operation whose strings
-// may exceed a limit. Most have none, and can skip checkText.
-func hasLongOperation(data []byte) bool {
-	for len(data) > 0 {
-		number, kind, tag := protowire.ConsumeTag(data)
-		if tag < 0 {
-			return false // the decoder will reject it
-		}
-		n := protowire.ConsumeFieldValue(number, kind, data[tag:])
-		if n < 0 || n > lease.MaxText {
-			return true
-		}
-		data = data[tag+n:]
-	}
-	return false
 }
 
 // checkNames rejects the creation of a lock whose name contains a control character, because

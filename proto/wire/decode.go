@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
@@ -44,8 +45,7 @@ func fields(data []byte, fn func(field protowire.Number, number uint64, text []b
 // Operations decodes MultiplexRequests into messages that it reuses. It is not safe for
 // concurrent use.
 type Operations struct {
-	data  []byte
-	whole *pb.MultiplexRequest // used instead of data when protobuf has decoded the message
+	data []byte // the fields that Next has not returned
 
 	op         pb.Operation
 	acquire    pb.Operation_Acquire
@@ -60,41 +60,78 @@ type Operations struct {
 // Reset starts decoding a new message and returns its number of operations, or a protobuf
 // error. data must not change until the next call.
 func (o *Operations) Reset(data []byte) (n int, err error) {
-	o.data, o.whole = data, nil
-	if fields(data, func(field protowire.Number, _ uint64, text []byte) bool {
-		n++
-		return field == 1 && text != nil
-	}) {
-		return n, nil
+	o.data = nil
+	for rest := data; len(rest) > 0; {
+		field, text, size := NextField(rest)
+		if size < 0 {
+			return 0, protowire.ParseError(size)
+		}
+		if rest = rest[size:]; field == 1 && text != nil {
+			n++
+		}
 	}
-	o.whole = &pb.MultiplexRequest{}
-	err = proto.Unmarshal(data, o.whole)
-	return len(o.whole.GetOperations()), err
+	o.data = data
+	return n, nil
 }
 
-// Each calls fn for each operation, and stops at the first error from fn or from protobuf.
-// fn must not retain the operation.
-func (o *Operations) Each(fn func(*pb.Operation) error) (err error) {
-	if o.whole != nil {
-		for _, op := range o.whole.GetOperations() {
-			if err := fn(op); err != nil {
-				return err
-			}
-		}
-		return nil
+// NextField parses the first field of a message. text is nil unless the field is length-delimited,
+// and size is negative if the field is malformed.
+func NextField(data []byte) (field protowire.Number, text []byte, size int) {
+	field, kind, tag := protowire.ConsumeTag(data)
+	if tag < 0 || !field.IsValid() {
+		return 0, nil, -1
 	}
-	fields(o.data, func(_ protowire.Number, _ uint64, text []byte) bool {
-		op := &o.op
-		if !o.decodeOperation(text) {
-			op = &pb.Operation{}
-			err = proto.Unmarshal(text, op)
+	if kind == protowire.BytesType {
+		text, size = protowire.ConsumeBytes(data[tag:])
+	} else {
+		size = protowire.ConsumeFieldValue(field, kind, data[tag:])
+	}
+	if size < 0 {
+		return 0, nil, size
+	}
+	return field, text, tag + size
+}
+
+// Next returns the next operation in wire format, or nil at the end.
+func (o *Operations) Next() []byte {
+	for len(o.data) > 0 {
+		field, text, size := NextField(o.data)
+		if o.data = o.data[size:]; field == 1 && text != nil {
+			return text
 		}
+	}
+	return nil
+}
+
+// Decode decodes a result of Next. The operation is valid until the next call.
+func (o *Operations) Decode(data []byte) (*pb.Operation, error) {
+	if o.decodeOperation(data) {
+		return &o.op, nil
+	}
+	op := &pb.Operation{}
+	return op, proto.Unmarshal(data, op)
+}
+
+// OperationID returns the ID in a result of Next without decoding its request, or 0.
+func OperationID(data []byte) uint64 {
+	var head wrapperspb.UInt64Value // its only field has the ID's number and type
+	proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(data, &head)
+	return head.GetValue()
+}
+
+// Each calls fn for each remaining operation, and stops at the first error from fn or from protobuf.
+// fn must not retain the operation.
+func (o *Operations) Each(fn func(*pb.Operation) error) error {
+	for data := o.Next(); data != nil; data = o.Next() {
+		op, err := o.Decode(data)
 		if err == nil {
 			err = fn(op)
 		}
-		return err == nil
-	})
-	return err
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // decodeOperation decodes a common operation into o.op. It returns false for any other.

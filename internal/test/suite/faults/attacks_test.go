@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/distlock/distlock/client"
@@ -265,6 +266,35 @@ var attackKinds = []attackKind{
 	{"HTTP/1", nil},
 	{flooding, nil},
 	{renewing, nil},
+	{"unread messages of full renewals", sendFullMessages(&pb.Operation{Call: &pb.Operation_KeepAlive{
+		KeepAlive: &pb.KeepAliveRequest{LeaseIds: slices.Repeat([]uint64{127}, 10_000)},
+	}})},
+	{"unread messages of overlong lists", sendFullMessages(&pb.Operation{Call: &pb.Operation_Acquire{
+		Acquire: &pb.AcquireRequest{Names: make([]string, 500_000)},
+	}})},
+}
+
+// sendFullMessages returns an attack that opens streams, sends nearly 1 MiB of one operation on each, and never reads.
+func sendFullMessages(op *pb.Operation) func(*http2test.Conn) error {
+	return func(c *http2test.Conn) error {
+		var many pb.MultiplexRequest
+		for i := range (1<<20 - 1) / (proto.Size(op) + 16) {
+			many.Operations = append(many.Operations, &pb.Operation{Id: uint64(i + 1), Call: op.GetCall()})
+		}
+		msg, _ := http2test.Message(&many)
+		err := c.WriteSettings(http2test.Lazy())
+		for err == nil {
+			var id uint32
+			id, err = c.Begin(pb.StreamService_Multiplex_FullMethodName)
+			for i, frames := 0, slices.Collect(slices.Chunk(msg, 16<<10)); i < len(frames) && err == nil; i++ {
+				err = c.WriteData(id, false, frames[i])
+				if i == 0 {
+					time.Sleep(50 * time.Millisecond) // the server widens the window once it has read the message's length
+				}
+			}
+		}
+		return err
+	}
 }
 
 type attackKind struct {
