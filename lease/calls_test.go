@@ -350,6 +350,7 @@ func TestBatchSizeIsLimited(t *testing.T) {
 		l.holding(true, false)
 		first := background(func() (Hold, error) { return r.acquireImplicit("first", time.Hour, 0, 0) })
 		const n = 400
+		metadata := []machine.Meta{{Key: "k", Value: strings.Repeat("x", 2000)}} // without it, maxWork ends the batch first
 		done := make(chan error, n)
 		for i := range n {
 			var list []string
@@ -357,7 +358,7 @@ func TestBatchSizeIsLimited(t *testing.T) {
 				list = append(list, fmt.Sprint(i, "/", j, "/", strings.Repeat("x", 490)))
 			}
 			go func() {
-				_, err := r.Acquire(context.Background(), AcquireRequest{Names: list, TTL: time.Hour})
+				_, err := r.Acquire(context.Background(), AcquireRequest{Names: list, TTL: time.Hour, Metadata: metadata})
 				done <- err
 			}()
 		}
@@ -372,8 +373,9 @@ func TestBatchSizeIsLimited(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		const one = 64 * 520
-		if largest := slices.Max(l.sizes); largest > maxBytes+one || largest < maxBytes-one {
+		const one = 64*520 + 2000
+		const prefixes = maxBytes / 250 // the estimate omits the two bytes before each name
+		if largest := slices.Max(l.sizes); largest > maxBytes+one+prefixes || largest < maxBytes-one {
 			t.Errorf("a batch of %d bytes, the limit is %d", largest, maxBytes)
 		}
 		if want := 1 + maxFlights + n*one/maxBytes; len(l.sizes) > want+1 {
