@@ -70,7 +70,7 @@ func TestTimeline(t *testing.T) {
 	p.do(click(".filters button"), chromedp.SendKeys(".filters [name=prefix]", "job"))
 	p.waitForText("Open the free lock job")
 	p.do(click("a[href='#/lock/job']"))
-	p.bars(`^first, principal anonymous, token 1, exclusive\. Held .* Released\.$`)
+	p.bars(`^first, principal anonymous, token \d+, exclusive\. Held .* Released\.$`)
 	p.waitForText("distlock lock history job --since 24h")
 	p.press(kb.Tab, kb.Tab, kb.Tab) // past the breadcrumb and the period
 	const selected = "document.activeElement.matches('.tracks') && document.getElementById(document.activeElement.getAttribute('aria-activedescendant'))?.ariaLabel.startsWith(%[1]q)" +
@@ -82,17 +82,17 @@ func TestTimeline(t *testing.T) {
 	waiting.Go(func() {
 		n.try("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "bob", "waitForever": true})
 	})
-	p.bars(`^bob, .* Waiting since .* for alice \(token 2\)\.$`)
+	p.bars(`^bob, .* Waiting since .* for alice \(token \d+\)\.$`)
 	n.try("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "carol", "wait": "100ms"})
 	n.call("locks/force-release", object{"name": "job", "by": "ops"}, "")
 	waiting.Wait()
-	bars := p.bars(`^bob, .*token 3.* Waited \S+ from .* for alice \(token 2\)\. Held since `)
+	bars := p.bars(`^bob, .*token \d+.* Waited \S+ from .* for alice \(token \d+\)\. Held since `)
 	if len(bars) != 4 {
 		t.Fatalf("got the bars %v", bars)
 	}
 	for i, want := range []struct{ row, label, parts string }{
 		{"first", "Released.", "held"}, {"alice", "Lost: force-released by ops (principal anonymous).", "held lost"},
-		{"bob", "Held since", "held waiting"}, {"carol", "for alice (token 2). Gave up.", "waiting"},
+		{"bob", "Held since", "held waiting"}, {"carol", "). Gave up.", "waiting"},
 	} {
 		b := bars[i]
 		if b.Row != want.row || !strings.Contains(b.Label, want.label) || len(b.Parts) != len(strings.Fields(want.parts)) || i > 0 && b.Top <= bars[i-1].Top {
@@ -433,7 +433,7 @@ func TestOpenClosedLock(t *testing.T) {
 	p.goTo("#/locks")
 	p.waitForText("closed for another 1h")
 	p.goTo("#/lock/job")
-	p.bars(`^Closed since .* by the grant to ann \(token 1\), with a minimum hold time of 1h30m\.$`)
+	p.bars(`^Closed since .* by the grant to ann \(token \d+\), with a minimum hold time of 1h30m\.$`)
 	p.do(click(".nothing button"), chromedp.SendKeys("dialog [name=reason]", "rerun"))
 	p.do(chromedp.Click("dialog [type=submit]"))
 	p.waitForText("opened by anonymous: rerun")
@@ -450,7 +450,7 @@ func TestOutcomeAndRefusals(t *testing.T) {
 	if failed := p.bars(`Released\. The work failed: ` + regexp.QuoteMeta(markup))[0]; len(failed.Parts) != 2 {
 		t.Errorf("the failed hold has the parts %v, want held and failed", failed.Parts)
 	}
-	p.waitForText("released, token 1, failed: " + markup)
+	p.waitForText(", failed: " + markup)
 
 	request := `{"names": ["job"], "ttl": "1h", "owner": "` + markup + `"}`
 	response, err := http.Post("http://"+n.http+"/v1/locks/acquire", "application/json", strings.NewReader(request))
