@@ -132,6 +132,9 @@ func Run(ctx context.Context, cfg Config) ([]Result, error) {
 	if err := b.loadTLS(); err != nil {
 		return nil, err
 	}
+	if err := b.checkMetrics(ctx); err != nil {
+		return nil, err
+	}
 	var list []contender
 	if len(cfg.Echo) > 0 {
 		address, metrics, stop, err := b.startEcho(ctx)

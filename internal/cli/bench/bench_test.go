@@ -71,6 +71,10 @@ func modes(t *testing.T) {
 			collections.Add(1)
 			return
 		}
+		if r.URL.Path == "/guarded" {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
 		n := collections.Load()
 		fmt.Fprintf(w, "# HELP x\nprocess_cpu_seconds_total 1.5\nprocess_resident_memory_bytes 2e+06\ngo_gc_heap_live_bytes %d\ngo_gc_duration_seconds_count %d\n", n*1000, n)
 	})}}
@@ -106,6 +110,11 @@ func modes(t *testing.T) {
 		if name == "keepalive" && (len(results) != 2 || r.ServerHeapBytesPerLease != 1000/50) {
 			t.Errorf("%s: %+v", name, results)
 		}
+	}
+	guarded := base
+	guarded.Mode, guarded.Metrics = Uncontended, metrics.URL+"/guarded"
+	if _, err := Run(ctx, guarded); err == nil || !strings.Contains(err.Error(), "403 Forbidden") || !strings.Contains(err.Error(), "--metrics-address") {
+		t.Errorf("metrics that a policy guards: %v", err)
 	}
 	// Heap use per lease is unknown unless a collection ran after the leases were created.
 	if n := heapPerItem(10, usage{collections: 1}, usage{collections: 2, live: 500}, usage{collections: 2, live: 500}); n != 0 {

@@ -3,6 +3,7 @@ package bench
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -30,13 +31,13 @@ func (b *bench) forceGC(ctx context.Context) {
 	b.get(ctx, at.String(), func(response io.Reader) { io.Copy(io.Discard, response) })
 }
 
-// get fetches a URL and passes the body to read. It does nothing if the request fails.
-func (b *bench) get(ctx context.Context, address string, read func(io.Reader)) {
+// get fetches a URL and passes the body to read. It returns an error unless the response is 200.
+func (b *bench) get(ctx context.Context, address string, read func(io.Reader)) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return
+		return err
 	}
 	web := http.DefaultClient
 	if b.tls != nil {
@@ -44,10 +45,25 @@ func (b *bench) get(ctx context.Context, address string, read func(io.Reader)) {
 	}
 	resp, err := web.Do(req)
 	if err != nil {
-		return
+		return err
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answered %s", address, resp.Status)
+	}
 	read(resp.Body)
+	return nil
+}
+
+// checkMetrics makes sure that the metrics can be read before the load starts.
+func (b *bench) checkMetrics(ctx context.Context) error {
+	if b.Metrics == "" {
+		return nil
+	}
+	if err := b.get(ctx, b.Metrics, func(io.Reader) {}); err != nil {
+		return fmt.Errorf("--metrics: %w; give the URL of /metrics on the server's --metrics-address", err)
+	}
+	return nil
 }
 
 // heapPerItem returns the heap bytes used by each of n items created between empty and full.
