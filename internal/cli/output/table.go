@@ -26,7 +26,7 @@ const (
 	Status                // a state, in color
 	Outcome               // a state and who caused it; continues on the next line instead of losing anything
 	Redundant             // follows from other columns, and is omitted if the row is too wide
-	Address               // is never truncated, and goes below its row if the row is too wide
+	Address               // or a long number; is never truncated, and goes below its row if the row is too wide
 	Sentence              // has no heading, and goes below its row, where a terminal wraps it
 )
 
@@ -106,6 +106,7 @@ func (t *table) flush() error {
 // shrink narrows or omits columns until a row fits in width, starting with those that lose least.
 func (t *table) shrink(width int) {
 	const readableName = 24
+	full := slices.Clone(t.widths)
 	t.narrow(width, Outcome, 0)
 	t.narrow(width, Name, readableName)
 	for i, c := range t.columns {
@@ -118,6 +119,9 @@ func (t *table) shrink(width int) {
 			t.omitted[i] = true
 		}
 	}
+	t.widths = full // an omitted column may have left more room than was lacking
+	t.narrow(width, Outcome, 0)
+	t.narrow(width, Name, readableName)
 	t.narrow(width, Text, 0)
 	t.narrow(width, Name, 0)
 }

@@ -69,6 +69,7 @@ func TestOtherMachineIsRefused(t *testing.T) {
 		check("the original protocol", err)
 		check("the stream", r.StreamOne(ctx, rig.AcquireOp(1, "a", false), false))
 		check("HTTP", r.DoHTTP(ctx, "/v1/locks/list", "").Err())
+		check("metrics on the API port", r.DoHTTP(ctx, "/metrics?console", "").Err())
 		backup, err := r.Cluster().Backup(ctx, &pb.BackupRequest{})
 		if err == nil {
 			_, err = backup.Recv()

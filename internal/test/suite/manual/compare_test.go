@@ -23,7 +23,7 @@ var masks = []struct {
 	{regexp.MustCompile(`(\[::\]|[A-Za-z0-9_.-]+):\d+\b`), "HOST:N"},
 	{regexp.MustCompile(`\b(\d+h)?(\d+m)?\d+(\.\d+)?(h|m|s|ms|µs|ns)\b`), "DURATION"},
 	{regexp.MustCompile(`\b(dev\b|v\d+\.\d+\.\d+[-+.\w]*)`), "VERSION"},
-	{regexp.MustCompile(`"(clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
+	{regexp.MustCompile(`"(cluster|clusterId|incarnation)": ?"[0-9a-f]+"`), `"$1": "ID"`},
 	{regexp.MustCompile(`"requestId":"\d{15,}"`), `"requestId":"RANDOM"`},
 	{regexp.MustCompile(`\b\d{14,15}\b`), "NUMBER"},             // a token, lease ID or revision
 	{regexp.MustCompile(`"history":\{[^}]*\}`), `"history":{}`}, // its file may not be open yet
