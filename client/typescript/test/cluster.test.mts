@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import net from "node:net";
 import { test } from "node:test";
 import { OutOfRangeError, type Warning } from "@distlock/client";
-import { aborted, connect, event, listen, proxy, serve, tempDir } from "./helpers.mjs";
+import { aborted, binary, connect, event, listen, proxy, run, serve, tempDir } from "./helpers.mjs";
 
 test("a lock, a waiter and a watch survive a frozen leader", async (t) => {
   // The listener keeps other processes from taking the port, which the members use at other loopback addresses.
@@ -44,7 +44,13 @@ test("a watch resumes without gaps or repeats, or fails with OutOfRangeError", a
 });
 
 test("a different cluster loses the locks, and its own holds are left alone", async (t) => {
-  const [old, fresh] = await Promise.all([serve(t, "--data-dir", tempDir()), serve(t, "--data-dir", tempDir())]);
+  // Both clusters are restored from one backup, so that they issue the same numbers.
+  const backup = `${tempDir()}/backup`;
+  assert.equal((await serve(t, "--data-dir", tempDir())).blockOn("cluster", "backup", backup), 0);
+  const [old, fresh] = await Promise.all([tempDir(), tempDir()].map(async (dir) => {
+    await run(binary, ["cluster", "restore", backup, "--data-dir", dir, "--above", String(10 ** 15), "--holders-stopped"]);
+    return serve(t, "--data-dir", dir);
+  }));
   const route = await proxy(t, old);
   const warnings: Warning[] = [];
   const client = connect(t, route.url, { onWarning: (warning) => warnings.push(warning) });

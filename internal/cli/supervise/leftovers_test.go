@@ -75,10 +75,10 @@ func TestUnfinishedWork(t *testing.T) {
 		"work in another group":     {leave(`timeout 1000 cat "$0"`, "timeout"), `\(timeout\)`},
 		"the command's own session": {`exec setsid sh -c '` + leave(`cat "$0"`, "cat") + `' "$0"`, `\(cat\)`},
 	} {
+		if escapesGroup := regexp.MustCompile("setsid|timeout").MatchString(x.script); escapesGroup && !canEverTrace {
+			continue // the portable mode sees only the command's group
+		}
 		t.Run(name, func(t *testing.T) {
-			if escapesGroup := regexp.MustCompile("setsid|timeout").MatchString(x.script); escapesGroup && !canEverTrace {
-				t.Skip("the portable mode sees only the command's group")
-			}
 			s, err := New()
 			if err != nil {
 				t.Fatal(err)

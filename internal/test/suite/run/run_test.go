@@ -18,8 +18,8 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/explore"
 	"github.com/distlock/distlock/internal/test/kit/process"
-	"github.com/distlock/distlock/internal/test/kit/rig"
 	"github.com/distlock/distlock/internal/test/kit/proctest"
+	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
 // startRun starts `distlock run` without waiting for it.
