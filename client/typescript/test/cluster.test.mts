@@ -57,7 +57,7 @@ test("a different cluster loses the locks, and its own holds are left alone", as
   const [mine, theirs] = [await client.acquire("job", { ttl: "1h" }), await connect(t, fresh.url).acquire("job", { ttl: "1h" })];
   const bystander = await client.acquire("other", { ttl: "1h" });
   assert.deepEqual([mine.leaseId, mine.token], [theirs.leaseId, theirs.token]);
-  const events = client.watch("job", { fromRevision: 1 });
+  const events = client.watch("job", { fromRevision: 10 ** 15 + 1 });
   await events.next();
 
   route.redirect(fresh);

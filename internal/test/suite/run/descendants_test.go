@@ -249,4 +249,3 @@ func TestRunWaitsForWhatItCannotKill(t *testing.T) {
 		})
 	}
 }
-
