@@ -65,7 +65,7 @@ func pauseScript(t *testing.T, script string, options ...func(*watchdog)) *pause
 	s.messages = scanLines(t, os.NewFile(uintptr(ours[0]), ""))
 	exits := make(chan os.Signal, 1)
 	signal.Notify(exits, syscall.SIGCHLD)
-	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/4, maxPause: time.Hour, started: true, from: pipe(theirs[0])}
+	w := &watchdog{ttl: time.Hour, deadline: bootNow() + time.Hour/4, maxPause: time.Hour, linger: 5 * time.Second, started: true, from: pipe(theirs[0])}
 	w.to = os.NewFile(uintptr(theirs[1]), "")
 	for _, option := range options {
 		option(w)
