@@ -22,7 +22,9 @@ func New(source, version, commit string) v1.Config {
 		Entrypoint: []string{"/usr/bin/distlock"},
 		User:       fmt.Sprintf("%d:%[1]d", User),
 		// Variables rather than arguments, so that adding a flag does not drop the data directory.
-		Env:          []string{"PATH=/usr/bin", "DISTLOCK_IN_IMAGE=1", "DISTLOCK_DATA_DIR=" + DataDir, "DISTLOCK_HTTP_ADDRESS=:50080", "DISTLOCK_METRICS_ADDRESS=:50081"},
+		Env: []string{
+			"PATH=/usr/bin", "DISTLOCK_IN_IMAGE=1", "DISTLOCK_DATA_DIR=" + DataDir, "DISTLOCK_HTTP_ADDRESS=:50080", "DISTLOCK_METRICS_ADDRESS=:50081",
+		},
 		Volumes:      map[string]struct{}{DataDir: {}},
 		ExposedPorts: map[string]struct{}{"50051/tcp": {}, "50080/tcp": {}, "50081/tcp": {}},
 		// Unlike `cluster status`, this succeeds while other members are down.
