@@ -61,11 +61,11 @@ type command struct {
 	To        uint64   `json:"to"`      // the lease of the handover's receiver
 	Value     string   `json:"value"`
 	AtMost    float64  `json:"at_most"`
-	AtLeast   float64  `json:"at_least"`
-	LockDelay float64  `json:"lock_delay"`
+	AtLeast   *float64 `json:"at_least"`
+	LockDelay *float64 `json:"lock_delay"`
 	MaxDoubt  float64  `json:"max_doubt"` // only the Go client has this option
 	Mode      string   `json:"mode"`
-	Limit     uint32   `json:"limit"`
+	Limit     *uint32  `json:"limit"`
 	Permits   uint32   `json:"permits"`
 	Replace   float64  `json:"replace"` // the holder's deadline
 	Owner     string   `json:"owner"`
@@ -93,14 +93,16 @@ func (c command) options() (implicit []client.AcquireOption, explicit []client.L
 	if c.AtMost != 0 {
 		add(client.AtMost(seconds(c.AtMost)))
 	}
-	if c.AtLeast != 0 {
-		add(client.AtLeast(seconds(c.AtLeast)))
+	if c.AtLeast != nil {
+		add(client.AtLeast(seconds(*c.AtLeast)))
 	}
-	if c.LockDelay != 0 {
-		add(client.LockDelay(seconds(c.LockDelay)))
+	if c.LockDelay != nil {
+		add(client.LockDelay(seconds(*c.LockDelay)))
 	}
-	if c.Limit != 0 {
-		add(client.Limit(c.Limit))
+	if c.Limit != nil {
+		add(client.Limit(*c.Limit))
+	}
+	if c.Permits != 0 {
 		add(client.Permits(c.Permits))
 	}
 	if c.Replace != 0 {
@@ -146,12 +148,7 @@ func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer,
 			p.warned[name] = true
 		}
 	}))
-	if endpoint == fromVariables {
-		p.client, err = client.NewFromEnv(opts...)
-	} else {
-		p.client, err = client.New(strings.Split(endpoint, ","), opts...)
-	}
-	if err != nil {
+	if p.client, err = newClient(endpoint, opts); err != nil {
 		return err
 	}
 	defer p.client.Close()
@@ -194,6 +191,16 @@ func goClient(ctx context.Context, endpoint string, in io.Reader, out io.Writer,
 		}()
 	}
 	return lines.Err()
+}
+
+func newClient(endpoint string, opts []client.Option) (*client.Client, error) {
+	switch {
+	case endpoint != fromVariables:
+		return client.New(strings.Split(endpoint, ","), opts...)
+	case os.Getenv(noEndpointsEnv) != "":
+		return client.New(nil, opts...)
+	}
+	return client.NewFromEnv(opts...)
 }
 
 func (p *goProgram) dispatch(ctx context.Context, c command) (answer, error) {
@@ -244,7 +251,7 @@ func (p *goProgram) do(ctx context.Context, c command) (answer, error) {
 			return nil
 		}, client.TTL(seconds(c.TTL)))
 	case "work", "lead":
-		return nil, p.runJob(ctx, c)
+		return nil, p.runJob(ctx, c, lease)
 	case "cancel":
 		cancel()
 		return nil, nil
@@ -274,8 +281,16 @@ type JobError struct{}
 func (JobError) Error() string { return "secret" }
 
 // runJob runs a job that ends in the way that c.Value names.
-func (p *goProgram) runJob(ctx context.Context, c command) (err error) {
-	job := func(_ context.Context, lock *client.Lock) error {
+func (p *goProgram) runJob(ctx context.Context, c command, lease *client.Lease) (err error) {
+	if c.Under != "" { // a Lease has no scope, so the holder asks the lock
+		lock, err := lease.Acquire(ctx, c.Name)
+		if err != nil {
+			return err
+		}
+		<-lock.Done()
+		return lock.Err()
+	}
+	job := func(ctx context.Context, lock *client.Lock) error {
 		switch c.Value {
 		case "own":
 			lock.SetOutcome(client.Outcome{Succeeded: true, Detail: "own"})
@@ -286,12 +301,14 @@ func (p *goProgram) runJob(ctx context.Context, c command) (err error) {
 			return context.Canceled
 		case "recall":
 			<-lock.Recalled()
+		case "end":
+			<-ctx.Done()
 		}
 		return nil
 	}
 	var opts []client.AcquireOption
-	if c.Limit != 0 {
-		opts = append(opts, client.Limit(c.Limit))
+	if c.Limit != nil {
+		opts = append(opts, client.Limit(*c.Limit))
 	} else if c.Mode == "shared" {
 		opts = append(opts, client.Shared())
 	}

@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -24,8 +25,9 @@ type feed struct {
 func newFeed[T any](ctx context.Context, open func(context.Context) iter.Seq2[T, error], describe func(T) answer) *feed {
 	ctx, cancel := context.WithCancel(ctx)
 	f := &feed{cancel: cancel}
+	elements := open(ctx)
 	f.pull, f.stop = iter.Pull2(func(yield func(answer, error) bool) {
-		for element, err := range open(ctx) {
+		for element, err := range elements {
 			if !yield(describe(element), err) {
 				return
 			}
@@ -51,18 +53,20 @@ func (f *feed) next() (answer, error) {
 
 // useFeed executes a command for a watch or an observer.
 func (p *goProgram) useFeed(c command) (answer, error) {
-	p.mu.Lock()
+	var opened *feed
 	switch c.Do {
 	case "watch":
-		p.feeds[c.Name] = newFeed(p.ctx, func(ctx context.Context) iter.Seq2[client.Event, error] { return p.client.Watch(ctx, c.Name, c.From) },
+		opened = newFeed(p.ctx, func(ctx context.Context) iter.Seq2[client.Event, error] { return p.client.Watch(ctx, c.Name, c.From) },
 			func(e client.Event) answer {
 				return answer{"kind": e.Kind, "lock": e.Name, "owner": e.Owner, "cause": e.Cause, "by": e.By}
 			})
 	case "observe":
-		p.feeds[c.Name] = newFeed(p.ctx, func(ctx context.Context) iter.Seq2[client.Holder, error] { return p.client.Observe(ctx, c.Name) },
+		opened = newFeed(p.ctx, func(ctx context.Context) iter.Seq2[client.Holder, error] { return p.client.Observe(ctx, c.Name) },
 			func(h client.Holder) answer { return answer{"owner": h.Owner, "value": h.Value()} })
 	}
-	f := p.feeds[c.Name]
+	p.mu.Lock()
+	f := cmp.Or(opened, p.feeds[c.Name])
+	p.feeds[c.Name] = f
 	p.mu.Unlock()
 	switch c.Do {
 	case "next":
@@ -85,7 +89,7 @@ func (p *goProgram) list(ctx context.Context, c command) (answer, error) {
 }
 
 func (p *goProgram) history(ctx context.Context, c command) (answer, error) {
-	h, err := p.client.History(ctx, c.Name, client.MaxEntries(int(c.Limit)))
+	h, err := p.client.History(ctx, c.Name, client.MaxEntries(int(*cmp.Or(c.Limit, new(uint32)))))
 	var entries []string
 	for _, e := range h.Entries {
 		entries = append(entries, fmt.Sprintf("%s:%s:%s:%s", e.Owner, e.Cause, e.By, e.Reason))

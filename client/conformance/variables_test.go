@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -27,6 +28,9 @@ import (
 
 // fromVariables is the endpoint that makes a program create its client from the environment.
 const fromVariables = "variables"
+
+// noEndpointsEnv makes that program use the plain constructor instead, without endpoints.
+const noEndpointsEnv = "OPTION_NO_ENDPOINTS"
 
 // nearMiss names the case that lacks the variable with the server's address.
 const nearMiss = "near miss"
@@ -109,6 +113,21 @@ func TestVariables(t *testing.T) {
 	}
 }
 
+// TestNoEndpoints checks that a client does not use its default server while the environment names another one.
+func TestNoEndpoints(t *testing.T) {
+	if !supports(fromVariables) {
+		return
+	}
+	t.Parallel()
+	address, _ := startWithPolicy(t)
+	variable, _, _ := strings.Cut(address, "=")
+	output, err := programCommand(t, []string{address, noEndpointsEnv + "=1"}).CombinedOutput()
+	advice := regexp.MustCompile(`(?s)` + variable + `.*(?i:from_?env)`)
+	if err == nil || !advice.Match(output) {
+		t.Errorf("the program ended with %v, want a failure that matches %s:\n%s", err, advice, output)
+	}
+}
+
 // startWithPolicy starts a server that lets only one token acquire locks. It returns the variable with its address.
 func startWithPolicy(t *testing.T) (address string, secrets map[string]string) {
 	dir := t.TempDir()
@@ -143,12 +162,17 @@ func startWithPolicy(t *testing.T) (address string, secrets map[string]string) {
 	return "DISTLOCK_ENDPOINTS=" + s.Addr().String(), secrets
 }
 
-func acquireWithProgram(t *testing.T, variables []string) (output string, granted bool) {
+// programCommand returns the program under test, which gets its settings from these variables.
+func programCommand(t *testing.T, variables []string) *exec.Cmd {
 	words := strings.Fields(*program)
 	if len(words) == 0 {
 		words = []string{os.Args[0]}
 	}
-	cmd := readOnlyCommand(t, append(variables, goClientEnv+"=stream"), append(words, fromVariables)...)
+	return readOnlyCommand(t, append(variables, goClientEnv+"=stream"), append(words, fromVariables)...)
+}
+
+func acquireWithProgram(t *testing.T, variables []string) (output string, granted bool) {
+	cmd := programCommand(t, variables)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	stdin, inErr := cmd.StdinPipe()
