@@ -3,17 +3,14 @@ package goclient
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"reflect"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
@@ -53,14 +50,6 @@ func (s *distantScene) connect(opts ...client.Option) *client.Client {
 		s.Fatal(err)
 	}
 	return c
-}
-
-func withForeignToken(ctx context.Context) context.Context {
-	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer for-another-service")
-}
-
-func hasForeignToken(ctx context.Context) bool {
-	return len(metadata.ValueFromOutgoingContext(ctx, "authorization")) > 0
 }
 
 // canceledAfter returns a context that is canceled with cause after d, or at once if d is 0.
@@ -252,66 +241,6 @@ func TestCommandWithADoneContextDoesNothing(t *testing.T) {
 		_, isRecalled := l.Recall()
 		if err != nil || len(info.Holders) != 1 || info.Holders[0].Value() != "" || isRecalled {
 			s.Errorf("Get = %+v, %v; want the hold unchanged", info, err)
-		}
-	})
-}
-
-func TestForeignTokenDoesNotFailALock(t *testing.T) {
-	runDistantScene(t, time.Millisecond, func(s *distantScene) {
-		ctx, cancel := context.WithTimeout(withForeignToken(s.Context()), time.Minute)
-		defer cancel()
-		acquire(s.T, s.observer, "recalled", client.OnRecall(func(client.Recall) {}))
-		acquire(s.T, s.observer, "limited", client.Limit(1), client.AtMost(5*time.Second))
-		for name, option := range map[string]client.AcquireOption{
-			"free": client.AtMost(time.Hour), "recalled": client.Replace(client.RecallRequest{Within: 5 * time.Second}), "limited": client.Limit(2),
-		} {
-			if _, err := s.connect().Acquire(ctx, name, option); err != nil {
-				s.Errorf("Acquire(%q) = %v", name, err)
-			}
-		}
-		work := func(context.Context, string, *client.Lock) error { cancel(); return nil }
-		if err := s.connect().Divide(ctx, "group", client.FixedItems("x"), work, client.Settle(0)); err != context.Canceled {
-			s.Errorf("Divide = %v, want it to work until it is canceled", err)
-		}
-	})
-}
-
-func TestForeignTokenDoesNotKeepAUnaryClientsLock(t *testing.T) {
-	runDistantScene(t, time.Millisecond, func(s *distantScene) {
-		c, ctx := s.connect(client.WithUnary()), withForeignToken(s.Context())
-		lease, err := c.Grant(s.Context(), time.Minute)
-		if err != nil {
-			s.Fatal(err)
-		}
-		if _, err := lease.Acquire(s.Context(), "revoked"); err != nil {
-			s.Fatal(err)
-		}
-		lease.Revoke(ctx)
-		acquire(s.T, c, "released").Release(ctx)
-		acquire(s.T, c, "unused", client.AtLeast(time.Minute)).ReleaseUnused(ctx)
-		time.Sleep(time.Second)
-		for _, name := range []string{"revoked", "released", "unused"} {
-			wantHolders(s.T, s.observer, name, 0)
-		}
-	})
-}
-
-func TestContextTokenCountsOnlyIfTheClientHasNone(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := startTokenServer(t)
-		if _, err := g.client().Get(withForeignToken(t.Context()), "a"); err != nil {
-			t.Errorf("Get with the client's token and a foreign one = %v", err)
-		}
-		plain := clientOf(t, g.endpoint)
-		if _, err := plain.Get(metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer old"), "a"); err != nil {
-			t.Errorf("Get with a valid token in the context = %v", err)
-		}
-		const advice = "came from the context"
-		if _, err := plain.Get(withForeignToken(t.Context()), "a"); !errors.Is(err, client.ErrUnauthenticated) || !strings.Contains(err.Error(), advice) {
-			t.Errorf("Get with a foreign token = %v, want a rejection that says %q", err, advice)
-		}
-		if _, err := plain.Get(t.Context(), "a"); strings.Contains(fmt.Sprint(err), advice) {
-			t.Errorf("Get without a token = %v, want no advice about the context", err)
 		}
 	})
 }

@@ -57,7 +57,6 @@ type program struct {
 type process struct {
 	*client.Client
 	lease     *client.Lease
-	isUnary   bool
 	isClosing atomic.Bool
 }
 
@@ -76,7 +75,7 @@ func newProgram(s *distantScene, unary bool) *program {
 		if err != nil {
 			s.Fatal(err)
 		}
-		p.processes = append(p.processes, &process{Client: c, lease: lease, isUnary: isUnary})
+		p.processes = append(p.processes, &process{Client: c, lease: lease})
 	}
 	return p
 }
@@ -146,14 +145,14 @@ func (c caller) delay() time.Duration {
 }
 
 // context returns a context that is done already, or within half a second.
-func (c caller) context(parent context.Context, p *process) context.Context {
+func (c caller) context(parent context.Context) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	choice := c.IntN(1 << 20) // one draw, so that later draws do not depend on the lengths
 	if c.IntN(5) == 0 && len(c.holds) > 0 {
 		parent = c.holds[max(len(c.holds)-1-choice%3, 0)].Context()
 	}
-	if c.IntN(8) == 0 && !p.isUnary {
+	if c.IntN(8) == 0 {
 		parent = withForeignToken(parent)
 	}
 	cause, delay := c.causes[choice%len(c.causes)], c.delay()
@@ -191,7 +190,7 @@ func (c caller) step(parent context.Context) {
 		}
 	}()
 	p := oneOf(c, c.processes...)
-	k := call{c, c.context(parent, p), p, oneOf(c, "a", "b", "c")}
+	k := call{c, c.context(parent), p, oneOf(c, "a", "b", "c")}
 	oneOf(c, k.acquire, k.acquire, k.tryAcquire, k.acquireUnderLease, k.grant, k.runJob, k.runJob, k.runJob, k.divide, k.read, k.breakHold, k.close)()
 }
 
@@ -211,9 +210,6 @@ func (k call) check(method string, err error, results ...error) {
 	}
 	if k.ctx.Err() == context.DeadlineExceeded {
 		results = append(results, client.ErrUnavailable) // the deadline may have left no time for a round trip
-	}
-	if hasForeignToken(k.ctx) && (k.process.isUnary || method == "read") {
-		results = append(results, client.ErrUnauthenticated) // a unary call presents it
 	}
 	if !slices.ContainsFunc(results, func(result error) bool { return errors.Is(err, result) }) {
 		k.Errorf("%s returned an undocumented error: %v; the context's cause is: %v", method, err, context.Cause(k.ctx))
@@ -249,15 +245,15 @@ func (k call) use(l *client.Lock, err error) {
 	}
 	k.recordHold(programHold{l, k.process, false})
 	time.Sleep(k.delay() / 8)
-	k.ctx = k.context(context.Background(), k.process)
+	k.ctx = k.context(context.Background())
 	if k.IntN(3) == 0 {
 		k.checkUnlessBroken("SetValue", l, l.SetValue(k.ctx, "w"))
 	}
 	if k.IntN(40) == 0 {
 		return
 	}
-	k.ctx = k.context(oneOf(k.caller, context.Background(), l.Context()), k.process)
-	mustWait := k.ctx.Err() != nil && !(k.process.isUnary && hasForeignToken(k.ctx))
+	k.ctx = k.context(oneOf(k.caller, context.Background(), l.Context()))
+	mustWait := k.ctx.Err() != nil
 	err = l.Release(k.ctx)
 	k.checkUnlessBroken("Release", l, err)
 	if holds, _ := k.serverHolds(); mustWait && holds[l.Token()] != "" {
@@ -286,7 +282,7 @@ func (k call) grant() {
 	}
 	ctx, cancel := context.WithTimeout(lease.Context(), time.Minute)
 	defer cancel()
-	if err := lease.Revoke(ctx); err != nil && !k.process.isClosing.Load() && !hasForeignToken(ctx) {
+	if err := lease.Revoke(ctx); err != nil && !k.process.isClosing.Load() {
 		k.Errorf("Revoke with the lease's own context = %v", err)
 	}
 }
