@@ -124,6 +124,30 @@ func TestCallOnALockDoesNotReportAnotherLocksLoss(t *testing.T) {
 	})
 }
 
+// followers return contexts that are canceled at the latest when a hold ends.
+var followers = map[string]func(hold context.Context) (context.Context, context.CancelFunc){
+	"done": func(context.Context) (context.Context, context.CancelFunc) { return canceledAfter(0, nil), func() {} },
+	"derived": func(hold context.Context) (context.Context, context.CancelFunc) {
+		return context.WithTimeout(hold, time.Minute)
+	},
+	"AfterFunc": func(hold context.Context) (context.Context, context.CancelFunc) {
+		ctx, cancel := context.WithCancel(context.Background())
+		context.AfterFunc(hold, cancel)
+		return ctx, cancel
+	},
+	"goroutine": func(hold context.Context) (context.Context, context.CancelFunc) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		go func() {
+			select {
+			case <-hold.Done():
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+		return ctx, cancel
+	},
+}
+
 func TestReleaseWaitsWithAnyContext(t *testing.T) {
 	releases := map[string]func(context.Context, *client.Client, *client.Lease, *client.Lock) error{
 		"Release": func(ctx context.Context, _ *client.Client, _ *client.Lease, l *client.Lock) error {
@@ -143,10 +167,7 @@ func TestReleaseWaitsWithAnyContext(t *testing.T) {
 		},
 	}
 	for method, release := range releases {
-		for _, isDerived := range []bool{false, true} {
-			if isDerived && (method == "RevokeOwn" || method == "ReleaseWithOutcome") {
-				continue // these do not know the handle
-			}
+		for kind, follow := range followers {
 			runDistantScene(t, time.Millisecond, func(s *distantScene) {
 				c := s.connect()
 				lease, err := c.Grant(s.Context(), time.Minute)
@@ -157,13 +178,10 @@ func TestReleaseWaitsWithAnyContext(t *testing.T) {
 				if err != nil {
 					s.Fatal(err)
 				}
-				ctx, cancel := context.WithTimeout(l.Context(), time.Minute)
+				ctx, cancel := follow(l.Context())
 				defer cancel()
-				if !isDerived {
-					cancel()
-				}
 				if err := release(ctx, c, lease, l); err != nil {
-					s.Errorf("%s with a context that is derived (%v) or done = %v", method, isDerived, err)
+					s.Errorf("%s with the context %q = %v", method, kind, err)
 				}
 				wantHolders(s.T, s.observer, "a", 0)
 			})
@@ -207,6 +225,39 @@ func TestOnlyOneLateReleaseWaitsInAnOutage(t *testing.T) {
 			s.Errorf("Release after the outage = %v", err)
 		}
 	})
+}
+
+func TestContextStillLimitsAReleaseInAnOutage(t *testing.T) {
+	const soon, late = time.Second / 2, 3 * time.Second
+	for _, test := range []struct {
+		end         error
+		after, want time.Duration
+	}{
+		{context.Canceled, soon, 2 * time.Second}, {context.Canceled, late, late}, {context.DeadlineExceeded, soon, soon}, {context.DeadlineExceeded, late, late},
+	} {
+		runDistantScene(t, time.Millisecond, func(s *distantScene) {
+			c := s.connect()
+			first, second := acquire(s.T, c, "a"), acquire(s.T, c, "b")
+			s.proxy.Hold(nettest.ToServer)
+			ctx, cancel := context.WithTimeout(s.Context(), test.after)
+			defer cancel()
+			if test.end == context.Canceled {
+				ctx = canceledAfter(test.after, nil)
+			}
+			start := time.Now()
+			if err := first.Release(ctx); !errors.Is(err, test.end) || time.Since(start) != test.want {
+				s.Errorf("Release = %v after %v, want %q after %v", err, time.Since(start), test.end, test.want)
+			}
+			if test.end == context.Canceled {
+				second.Release(ctx)
+			}
+			if took := time.Since(start); took != test.want {
+				s.Errorf("both releases took %v, want %v", took, test.want)
+			}
+			s.proxy.Mend()
+			waitUntilFree(s.T, c, "a")
+		})
+	}
 }
 
 func TestSecondCloseWaitsForTheReleases(t *testing.T) {
