@@ -77,6 +77,7 @@ class Call:
     id = 0  # on its stream
     rpc: Optional[Rpc] = None  # if it is unary
     request: Any = None  # if it is unary
+    headers: Headers = ()  # its own, or those of its stream
     next_step: Optional[Callable[[], object]] = None  # set while it is on the fast path
     _event: Optional[asyncio.Event] = None
 
@@ -101,7 +102,7 @@ class Call:
         if self.timeout < FOREVER:  # whole seconds compress better, and wait enforces the exact time
             headers = (*headers, ("grpc-timeout", f"{math.ceil(self.timeout)}S"))
         rpc = self.rpc = Rpc(path, headers, lambda data: responses.append(response_type.FromString(data)), end, _PRIORITIES.get(self.kind, Priority.NORMAL))
-        rpc.owner, self.request, self.abort = self, request, lambda _: connection.cancel(rpc)
+        rpc.owner, self.request, self.headers, self.abort = self, request, headers, lambda _: connection.cancel(rpc)
         connection.start(rpc, request.SerializeToString())
 
     def finish(self, response: Any, error: Optional[DistlockError] = None) -> None:
