@@ -185,7 +185,7 @@ class Program:
             return {}
         if what in ("work", "lead"):
             with contextlib.suppress(JobError, KeyboardInterrupt):
-                self.run_job(what, name, command["value"], job_options(command))
+                self.run_job(what, name, command)
             return {}
         if what == "close":
             self.client.close()
@@ -211,15 +211,19 @@ class Program:
         lock.check()
         return state(lock)
 
-    def run_job(self, scope: str, name: str, ending: str, options: Answer) -> None:
+    def run_job(self, scope: str, name: str, command: Answer) -> None:
+        ending, options = command["value"], job_options(command)
+
         def job(lock: distlock.HeldLock) -> None:
             if ending == "recall":
                 self.lead(lock)
+            while ending == "end" and lock.remaining:
+                time.sleep(0.01)
             end_job(lock, ending, KeyboardInterrupt())
 
         if scope == "lead":
             return self.client.elect(name, "", job, **options)
-        with self.client.lock(name, **options) as lock:
+        with self.leases.get(command.get("under", ""), self.client).lock(name, **options) as lock:
             job(lock)
 
     def lead(self, lock: distlock.HeldLock) -> None:

@@ -38,15 +38,19 @@ class Program:
             .acquire()
         )
 
-    async def run_job(self, scope: str, name: str, ending: str, options: Answer) -> None:
+    async def run_job(self, scope: str, name: str, command: Answer) -> None:
+        ending, options = command["value"], job_options(command)
+
         async def job(lock: distlock.AsyncHeldLock) -> None:
             while ending == "recall" and not lock.deposed:
+                await asyncio.sleep(0.01)
+            while ending == "end" and lock.remaining:
                 await asyncio.sleep(0.01)
             end_job(lock, ending, asyncio.CancelledError())
 
         if scope == "lead":
             return await self.client.elect(name, "", job, **options)
-        async with self.client.lock(name, **options) as lock:
+        async with self.leases.get(command.get("under", ""), self.client).lock(name, **options) as lock:
             await job(lock)
 
     async def do(self, command: Answer) -> Answer:
@@ -133,7 +137,7 @@ class Program:
             return {}
         if what in ("work", "lead"):
             with contextlib.suppress(JobError, asyncio.CancelledError):
-                await self.run_job(what, name, command["value"], job_options(command))
+                await self.run_job(what, name, command)
             return {}
         if what == "close":
             await self.client.close()

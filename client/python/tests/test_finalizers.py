@@ -150,7 +150,7 @@ def test_only_the_collecting_thread_shares_the_limit(client, monkeypatch):
 def test_close_in_a_finalizer_keeps_the_interrupted_block(client, distlock_server, monkeypatch):
     monkeypatch.setattr(collector, "MAX_WAIT", PATIENCE)
     closing = distlock.Client(distlock_server)
-    with closing.lock("interrupted") as lock:
+    with pytest.raises(distlock.ReleasedError), closing.lock("interrupted") as lock:
         finalize_with(closing.close)
         gc.collect(0)
         pytest.raises(distlock.ReleasedError, lock.check)

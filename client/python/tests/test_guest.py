@@ -128,7 +128,8 @@ def test_close_keeps_no_variable_alive(is_in_block: bool, distlock_server: str) 
     model = set("model")
     reference = weakref.ref(model)
     client = distlock.Client(distlock_server)
-    with client.lock("variables") if is_in_block else contextlib.nullcontext(), mock.patch("gc.get_referrers", wraps=gc.get_referrers) as search:
+    block = client.lock("variables") if is_in_block else contextlib.nullcontext()
+    with contextlib.suppress(distlock.ReleasedError), block, mock.patch("gc.get_referrers", wraps=gc.get_referrers) as search:
         client.close()
     del model
     assert reference() is None
@@ -308,12 +309,14 @@ def test_close_in_a_signal_handler_leaves_the_block_its_lock(handler: str, distl
 distlock.core.CLOSE_TIMEOUT = 3600  # close must not wait for the block
 signal.signal(signal.SIGTERM, handle)
 client.lock("unused").acquire()
-with client.lock("interrupted block"):
-    signal.raise_signal(signal.SIGTERM)
-    print(len(other.get("interrupted block").holders), len(other.get("unused").holders))
-other.lock("interrupted block", wait=20).acquire()
+try:
+    with client.lock("interrupted block"):
+        signal.raise_signal(signal.SIGTERM)
+        print(len(other.get("interrupted block").holders), len(other.get("unused").holders))
+except distlock.ReleasedError:
+    print(other.lock("interrupted block", wait=20).acquire().name)
 """
-    assert run(program, distlock_server) == "1 0\n"
+    assert run(program, distlock_server) == "1 0\ninterrupted block\n"
 
 
 def test_headers_are_not_logged(distlock_server: str, tmp_path: pathlib.Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -50,7 +50,7 @@ def test_close_keeps_the_lock_of_another_thread(scope: str, distlock_server: str
             with pytest.raises(distlock.ClosedError):
                 client.elect(f"busy/{scope}", "", work, **options)
             return
-        with source.lock(f"busy/{scope}", **options) as lock:
+        with pytest.raises(distlock.ReleasedError), source.lock(f"busy/{scope}", **options) as lock:
             work(lock)
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -98,7 +98,7 @@ def test_close_ends_the_watch_of_a_block(distlock_server: str, other: distlock.C
     client, watching = distlock.Client(distlock_server), threading.Event()
 
     def work() -> None:
-        with client.lock("watching"), pytest.raises(distlock.ClosedError):
+        with pytest.raises(distlock.ReleasedError), client.lock("watching"), pytest.raises(distlock.ClosedError):
             for _ in client.observe("quiet"):
                 watching.set()
 
@@ -113,7 +113,7 @@ def test_close_ends_the_watch_of_a_block(distlock_server: str, other: distlock.C
 
 def test_close_releases_the_callers_own_block(distlock_server: str, other: distlock.Client) -> None:
     client = distlock.Client(distlock_server)
-    with client.lock("own"):
+    with pytest.raises(distlock.ReleasedError), client.lock("own"):
         client.close()
         assert not other.get("own").holders
 
