@@ -25,6 +25,7 @@ ERROR_NAMES = {
     distlock.NotHeldError: "not-held",
     distlock.NotWaitingError: "not-waiting",
     distlock.ClosedError: "closed",
+    distlock.InvalidError: "invalid",
     distlock.UnavailableError: "unavailable",
     distlock.OutOfRangeError: "out-of-range",
     distlock.NoHistoryError: "no-history",
@@ -251,7 +252,7 @@ class Program:
 
 
 def job_options(command: Answer) -> Answer:
-    return {"shared": command.get("mode") == "shared", "limit": command.get("limit", 0)}
+    return {"shared": command.get("mode") == "shared", "limit": command.get("limit")}
 
 
 def jump(seconds: float) -> Answer:
