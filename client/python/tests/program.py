@@ -96,6 +96,8 @@ def connect(kind: Any, endpoint: str, warn: Any) -> Any:
     settings = {"owner": "client", "timeout": 5, "on_warning": warn, "unary": "--unary" in sys.argv}
     if endpoint != "variables":
         return kind(endpoint, token_file=os.environ.get("DISTLOCK_TOKEN_FILE") or None, **settings)
+    if os.environ.get("OPTION_NO_ENDPOINTS"):
+        return kind(**settings)
     for option, variable in ("token_file", "OPTION_TOKEN_FILE"), ("bearer_token", "OPTION_BEARER_TOKEN"):
         if variable in os.environ:
             settings[option] = os.environ[variable]

@@ -1,4 +1,4 @@
-"""Tests for Client.from_env, and for the warning about an ignored DISTLOCK_ENDPOINTS."""
+"""Tests for Client.from_env, and for the refusal to ignore DISTLOCK_ENDPOINTS."""
 
 import os
 from typing import Any, Iterator
@@ -47,14 +47,18 @@ def test_a_mistake_names_its_variable(setting: str) -> None:
         distlock.AsyncClient.from_env()
 
 
-def test_the_default_endpoint_warns_of_another(caplog: pytest.LogCaptureFixture) -> None:
-    os.environ["DISTLOCK_ENDPOINTS"] = "a.invalid:50051, 127.0.0.1:50051"
-    distlock.Client().close()
-    os.environ["DISTLOCK_ENDPOINTS"] = "a.invalid:50051"
+@pytest.mark.parametrize("text", ("a.invalid:50051", "localhost:50052", "127.0.0.2:50051", "a.invalid:1,b.invalid:1", "nonsense"))
+def test_the_default_endpoint_is_refused_for_another(text: str) -> None:
+    os.environ["DISTLOCK_ENDPOINTS"] = text
+    for kind in distlock.Client, distlock.AsyncClient:
+        pytest.raises(distlock.InvalidError, kind).match("DISTLOCK_ENDPOINTS.*from_env")
     distlock.Client("localhost:50051").close()
-    assert not caplog.text
+
+
+@pytest.mark.parametrize("text", ("", " ", "LocalHost:50051", "[0:0:0:0:0:0:0:1]:50051", "0.0.0.0:50051", ":50051", "a.invalid:50051, 127.0.0.1:50051"))
+def test_the_variable_may_name_the_default_endpoint(text: str) -> None:
+    os.environ["DISTLOCK_ENDPOINTS"] = text
     distlock.Client().close()
-    assert "'a.invalid:50051'; call from_env" in caplog.text
 
 
 @pytest.mark.parametrize("options", ({"bearer_token": ""}, {"bearer_token": b"secret"}, {"bearer_token": "secret", "token_file": "a.token"}))
