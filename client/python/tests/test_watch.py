@@ -45,7 +45,7 @@ class Watched(Server):
 async def test_slow_watch_holds_back_only_its_own_events(net: Network) -> None:
     server = net.servers[A] = Watched()
     server.events, client = 4 * WINDOW // EVENT_SIZE, connect(A)
-    lock, events = await client.lock("a", ttl=TTL).acquire(), client.watch()
+    lock, events = await client.lock("a", ttl=TTL).acquire(), client.watch(from_revision=1)
     revisions = [(await events.__anext__()).revision]
     await asyncio.sleep(3 * TTL)
     assert lock.remaining and server.sent * EVENT_SIZE < 1.1 * WINDOW

@@ -37,6 +37,9 @@ METHODS: Dict[type, Tuple[str, Any]] = {
 
 _PRIORITIES: Dict[type, Priority] = {pb.KeepAliveRequest: Priority.URGENT, pb.AcquireRequest: Priority.WAITING}
 
+# The requests that cause events.
+CHANGES = (pb.AcquireRequest, pb.ReleaseRequest, pb.AbandonRequest, pb.ForceReleaseRequest, pb.SetMetadataRequest, pb.RecallRequest, pb.RevokeRequest)
+
 
 def is_cluster_specific(request: Any) -> bool:
     """Reports whether a request acts on a lease ID or token, which is valid in only one cluster.
