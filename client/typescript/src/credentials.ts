@@ -39,6 +39,11 @@ export class Credentials {
     if (tls) this.context();
   }
 
+  /** The token that was loaded last. */
+  get lastToken(): string | undefined {
+    return this.#token;
+  }
+
   token(): string | undefined {
     const file = this.#config.tokenFile;
     try {

@@ -49,7 +49,6 @@ test("a hold, a wait and a watch outlive their JWT", async (t) => {
   const events = pod.watch("wanted", { fromRevision: revision + 1 });
   const staleEvents = stale.watch("wanted", { fromRevision: revision + 1 });
   const wait = pod.acquire("wanted", { wait: "10m" });
-  // Both watches must be open before the rotation, because a call fails if its token is revoked in transit.
   assert.equal((await next(events)).kind, "queued");
   assert.equal((await next(staleEvents)).kind, "queued");
 

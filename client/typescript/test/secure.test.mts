@@ -2,11 +2,12 @@
 
 import assert from "node:assert/strict";
 import { chmodSync, copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import http from "node:http";
 import { join } from "node:path";
 import * as file from "node:test";
 import { test } from "node:test";
 import { Distlock } from "@distlock/client";
-import { binary, connect, proxy, run, serve, tempDir } from "./helpers.mjs";
+import { binary, connect, listen, proxy, run, serve, tempDir } from "./helpers.mjs";
 
 const dir = tempDir();
 const at = (name: string): string => join(dir, name);
@@ -39,6 +40,20 @@ test("the token file is reloaded, unless it is half written", async (t) => {
   await assert.rejects(client.acquire("orders/1"), { name: "UnauthenticatedError", reason: "TOKEN_UNKNOWN" });
   chmodSync(tokenFile, 0o644);
   assert.throws(() => new Distlock(server.url, { tokenFile }), /any user can read .*; run chmod 600/);
+});
+
+test("a call is repeated if its token was replaced in transit", async (t) => {
+  const tokenFile = at("rotated");
+  const seen: unknown[] = [];
+  const rotating = http.createServer(({ headers: { authorization } }, response) => {
+    seen.push(authorization);
+    if (authorization === "Bearer valid") return response.end("{}");
+    writeFileSync(tokenFile, "valid");
+    response.writeHead(401).end(JSON.stringify({ code: 16, reason: "TOKEN_EXPIRED", message: "the token has expired" }));
+  });
+  writeFileSync(tokenFile, "expired", { mode: 0o600 });
+  await connect(t, `http://127.0.0.1:${await listen(t, rotating)}`, { tokenFile }).forceRelease("a"); // retried only if it had no effect
+  assert.deepEqual(seen.filter((token, i) => token !== seen[i - 1]), ["Bearer expired", "Bearer valid"]);
 });
 
 test("files may have a byte order mark", async (t) => {

@@ -64,6 +64,11 @@ export class Streamer {
     return this.#stream?.state === "opening" && now() < this.#awaitedUntil;
   }
 
+  /** The token that the latest stream was opened with. */
+  get token(): string | undefined {
+    return this.#token;
+  }
+
   get lastHeard(): number {
     return this.#stream?.liveness.lastHeard ?? -Infinity;
   }
