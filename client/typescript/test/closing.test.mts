@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import * as file from "node:test";
 import { test } from "node:test";
-import { ClosedError, type Lock, NotAcquiredError, type Warning } from "@distlock/client";
+import { ClosedError, type Lock, LostError, NotAcquiredError, type Warning } from "@distlock/client";
 import { aborted, connect, packageDir, run, serve } from "./helpers.mjs";
 
 const server = await serve(file);
@@ -29,7 +29,7 @@ file.describe("close", { concurrency: true }, () => {
       const running = {
         using: () => client.using(name, { ttl: "2s" }, work),
         lease: () => lease.using(name, {}, work),
-        elect: () => assert.rejects(client.elect(name, { ttl: "1h" }, work), ClosedError),
+        elect: () => client.elect(name, { ttl: "1h" }, work),
       }[scope]();
       const lock = await began.promise;
       await client.close();
@@ -37,7 +37,7 @@ file.describe("close", { concurrency: true }, () => {
       await other.acquire(`idle/${scope}`, { wait: 0 });
       await assert.rejects(other.acquire(name, { wait: "500ms" }), NotAcquiredError); // a TTL has passed by then
       finish.resolve();
-      await running;
+      await assert.rejects(running, { name: "ClosedError" });
       await other.acquire(name, { wait: 0 });
     });
   }
@@ -50,8 +50,37 @@ file.describe("close", { concurrency: true }, () => {
       await aborted(signal);
       await assert.rejects(other.acquire("stopping", { wait: "100ms" }), NotAcquiredError);
     });
-    await Promise.all([running, began.promise.then(() => client.close())]);
+    await Promise.all([assert.rejects(running, ClosedError), began.promise.then(() => client.close())]);
     await other.acquire("stopping", { wait: 0 });
+  });
+
+  test("fails an open await using scope, even one that releases its lock afterward", async (t) => {
+    for (const releases of [false, true]) {
+      const client = connect(t, server.url);
+      await assert.rejects(async () => {
+        await using lock = await client.acquire("scope");
+        await client.close();
+        if (releases) await lock.release();
+      }, { name: "ClosedError", lock: "scope" });
+    }
+  });
+
+  test("fails a lease's scope only for a lock without a scope of its own", async (t) => {
+    const client = connect(t, server.url);
+    const [covering, scoped, empty] = [await client.lease(), await client.lease(), await client.lease()];
+    await covering.acquire("covered");
+    await assert.rejects(async () => {
+      await using _ = await scoped.acquire("scoped");
+      await client.close();
+    }, ClosedError);
+    await assert.rejects(covering[Symbol.asyncDispose](), ClosedError);
+    for (const lease of [covering, scoped, empty]) await lease[Symbol.asyncDispose]();
+  });
+
+  test("does not fail a scope that has released its lock", async (t) => {
+    const client = connect(t, server.url);
+    await using lock = await client.acquire("early/1");
+    await client.using("early/2", {}, (_, inner) => Promise.all([lock.release(), inner.release(), client.close()]));
   });
 
   test("lets the process exit although its work never ends", async () => {
@@ -77,6 +106,27 @@ file.describe("close", { concurrency: true }, () => {
     assert.match(warnings[0].message, new RegExp(`^waiting for a server: ${url}: .`));
   });
 });
+
+for (const scope of ["using", "await using"]) {
+  test(`a lease's release is a loss for an open ${scope} scope, whose lock-delay applies`, async () => {
+    const lease = await other.lease();
+    const idle = await lease.acquire(`idle ${scope}`);
+    let reason: unknown;
+    const work = async (signal: AbortSignal): Promise<void> => {
+      await lease.release(); // would never end if it waited for the work
+      reason = signal.reason;
+    };
+    await assert.rejects(async () => {
+      if (scope === "using") return lease.using(scope, { lockDelay: "1h" }, work);
+      await using lock = await lease.acquire(scope, { lockDelay: "1h" });
+      await work(lock.signal);
+    }, (error) => error === reason && error instanceof LostError && error.cause === "revoked" && error.lock === scope);
+    await idle.release();
+    await other.acquire(idle.names, { wait: 0 });
+    assert.equal((await other.get(scope)).holderCount, 0);
+    await assert.rejects(other.acquire(scope, { wait: 0 }), NotAcquiredError);
+  });
+}
 
 test("a listener cannot hide a loss from a leader", async () => {
   const cancel = new AbortController();

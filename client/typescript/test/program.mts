@@ -39,6 +39,7 @@ const ERRORS: Record<string, string> = {
   NotWaitingError: "not-waiting",
   ReleasedError: "released",
   ClosedError: "closed",
+  InvalidError: "invalid",
   UnavailableError: "unavailable",
   LostError: "lost",
   OutOfRangeError: "out-of-range",
@@ -99,16 +100,18 @@ async function aborted(signal: AbortSignal): Promise<void> {
 class JobError extends Error {}
 
 /** Runs a job that ends in the way that the command's value names. */
-async function runJob(client: Distlock, { do: scope, name, value, mode, limit }: Command): Promise<void> {
+async function runJob({ client, leases }: Program, { do: scope, name, under, value, mode, limit }: Command): Promise<void> {
   const cancellation: unknown = AbortSignal.abort().reason;
-  const job = async (_: AbortSignal, lock: Lock): Promise<void> => {
+  const job = async (signal: AbortSignal, lock: Lock): Promise<void> => {
+    if (value === "end") await aborted(signal);
     if (value === "recall") await aborted(lock.recalled);
     if (value === "own") lock.setOutcome({ succeeded: true, detail: "own" });
     if (value === "own" || value === "error") throw new JobError("secret");
     if (value === "abort") throw cancellation;
   };
   const options = { shared: mode === "shared", limit };
-  await (scope === "lead" ? client.elect(name, options, job) : client.using(name, options, job)).catch((error: unknown) => {
+  const owner = under ? leases.get(under)! : client;
+  await (scope === "lead" ? client.elect(name, options, job) : owner.using(name, options, job)).catch((error: unknown) => {
     if (!(error instanceof JobError) && error !== cancellation) throw error;
   });
 }
@@ -167,7 +170,7 @@ async function execute(command: Command): Promise<object | void> {
       return client.elect(name, { ttl }, aborted);
     case "work":
     case "lead":
-      return runJob(client, command);
+      return runJob(program, command);
     case "list":
       return list(client, command);
     case "history":
