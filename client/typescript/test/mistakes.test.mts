@@ -32,6 +32,9 @@ test("an invalid argument is rejected by name, before any request", async (t) =>
     ["wait", () => client.acquire("a", { wait: NaN })],
     ["wait", () => client.acquire("a", { wait: "-1s" })],
     ["atMost", () => client.acquire("a", { atMost: 0 })],
+    ["atLeast", () => client.acquire("a", { atLeast: 0.5 })],
+    ["lockDelay", () => client.acquire("a", { lockDelay: "15us" })],
+    ["limit", () => client.acquire("a", { limit: 0 })],
     ["permits", () => client.acquire("a", { permits: 2 })],
     ["permits", () => client.acquire("a", { limit: 1, permits: 2 })],
     ["limit", () => client.acquire("a", { limit: 2, shared: false })],
@@ -55,6 +58,12 @@ test("an invalid argument is rejected by name, before any request", async (t) =>
     await assert.rejects(async () => mistake(), { name: "InvalidError", message: new RegExp(`^${field}: (?!.*secret).*$`) }, String(mistake));
   }
   await assert.rejects(client.acquire("a", { ttl: "5000" }), { name: "InvalidError", message: /^ttl: the unit is missing/ });
+});
+
+test("a lock under a lease refuses the lease's options", async (t) => {
+  const lease = await connect(t, (await serve(t)).url).lease();
+  await assert.rejects(lease.acquire("a", untyped({ ttl: "10m" })), { name: "InvalidError", message: /^ttl: .*set ttl on the lease/ });
+  await assert.rejects(lease.using("a", untyped({ owner: "ann" }), () => undefined), { name: "InvalidError", message: /^owner: / });
 });
 
 test("a wrong endpoint fails at once, and says what to change", async (t) => {

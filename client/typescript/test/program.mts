@@ -71,7 +71,7 @@ class Program {
 const programs = new Map([["", new Program(process.argv.at(-1))]]);
 
 function milliseconds(seconds?: number): number | undefined {
-  return seconds === undefined ? undefined : Math.round(seconds * 1000);
+  return seconds === undefined ? undefined : Math.round(seconds * 1e6) / 1000;
 }
 
 function state(lock: Lock): object {
