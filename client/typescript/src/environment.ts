@@ -3,11 +3,11 @@
 import { oneToken } from "./credentials.js";
 import { parseDuration } from "./duration.js";
 import { invalid } from "./errors.js";
-import type { Warning } from "./info.js";
 import type { ClientOptions, TlsFiles } from "./options.js";
 import * as validate from "./validate.js";
 
-export const DEFAULT_URL = "http://localhost:50080";
+const DEFAULT_URL = "http://localhost:50080";
+const LOCAL_HOSTS = ["localhost", "localhost.", "127.0.0.1", "[::1]", "0.0.0.0", "[::]"];
 
 /** Returns the URLs, and the options with their gaps filled in. */
 export function fromEnvironment(options: ClientOptions): [string[], ClientOptions] {
@@ -22,13 +22,19 @@ function token(): ClientOptions {
   return value ? { bearerToken: oneToken("DISTLOCK_BEARER_TOKEN", value) } : { tokenFile: file || undefined };
 }
 
-/** Returns the warning for a client of the default URL, if the environment names another server. */
-export function ignoredVariable(): Warning | undefined {
-  const [name, port] = process.env.DISTLOCK_URL ? ["DISTLOCK_URL", 50080] : ["DISTLOCK_ENDPOINTS", 50051];
-  const value = process.env[name];
-  const defaultAddress = new RegExp(`^(http://)?(localhost|127\\.0\\.0\\.1|\\[::1\\]):${port}/?$`);
-  if (!value || value.split(",").some((address) => defaultAddress.test(address.trim()))) return undefined;
-  return { kind: "ignored-variable", message: `using ${DEFAULT_URL}, although ${name} names another server; call Distlock.fromEnv to use it`, names: [] };
+/** Returns the default URL, unless the environment names another server, whose clients would not see this one's locks. */
+export function defaultUrl(): string {
+  const [name, port] = process.env.DISTLOCK_URL?.trim() ? ["DISTLOCK_URL", "50080"] : ["DISTLOCK_ENDPOINTS", "50051"];
+  const list = process.env[name]?.trim();
+  if (!list || list.split(",").some((address) => isLocal(address.trim(), port))) return DEFAULT_URL;
+  throw invalid(name, `names another server than the default, ${DEFAULT_URL}; call Distlock.fromEnv() to use it, or pass the endpoints`);
+}
+
+/** Reports whether a URL, a gRPC target or HOST:PORT names a port of this machine. */
+function isLocal(address: string, port: string): boolean {
+  const text = `http://${address.replace(/^\w+:\/\/\/?/, "").replace(/^:/, "localhost:")}`;
+  const url = URL.canParse(text) ? new URL(text) : undefined;
+  return url?.port === port && url.pathname === "/" && LOCAL_HOSTS.includes(url.hostname);
 }
 
 /** It uses the default only if nothing suggests that another server is meant. */

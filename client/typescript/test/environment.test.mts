@@ -1,4 +1,4 @@
-// Distlock.fromEnv, the warning about an ignored variable, and the test server.
+// Distlock.fromEnv, the default URL, and the test server.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -31,6 +31,7 @@ test("fromEnv connects to a test server, which ignores the variables", async (t)
 test("a bearer token needs TLS, excludes a token file, and is never shown", () => {
   setVariables({ URL: "http://locks.invalid", BEARER_TOKEN: "secret" });
   assert.throws(() => Distlock.fromEnv(), /bearerToken: cannot send a token to http:\/\/locks.invalid without TLS/);
+  setVariables({});
   assert.throws(() => new Distlock(undefined, { bearerToken: "secret", tokenFile: "token" }), /together with tokenFile/);
   for (const bearerToken of ["", "a secret"]) assert.throws(() => new Distlock(undefined, { bearerToken }), { message: "bearerToken: must contain exactly one token" });
 });
@@ -86,16 +87,24 @@ test("a mistake names its variable, and never selects localhost", () => {
   }
 });
 
-test("the default URL warns if a variable names another server", async () => {
-  const warnings = async (variables: Record<string, string>, url?: string): Promise<string[]> => {
-    setVariables(variables);
-    const kinds: string[] = [];
-    await new Distlock(url, { onWarning: ({ kind }) => kinds.push(kind) }).close();
-    return kinds;
+test("the default URL is refused if a variable names another server", () => {
+  const others = ["ENDPOINTS=a.invalid:50051", "ENDPOINTS=localhost:7000", "URL=http://a.invalid:50080", "URL=http://localhost:50080/other", "URL=nonsense"];
+  for (const [name, value] of others.map((other) => other.split("="))) {
+    setVariables({ URL: "", [name]: value });
+    assert.throws(() => new Distlock(), { name: "InvalidError", message: new RegExp(`^DISTLOCK_${name}: .*Distlock.fromEnv`) });
+    new Distlock("http://localhost:50080");
+  }
+});
+
+test("a variable may name the default server in any spelling", () => {
+  const spellings = {
+    ENDPOINTS: ["", " ", "LocalHost:50051", ":50051", "[::1]:50051", "dns:///localhost:50051", "a.invalid:50051, 127.0.0.1:50051"],
+    URL: ["", "http://127.0.0.1:50080/", "HTTP://LOCALHOST:50080", "http://[0:0:0:0:0:0:0:1]:50080"],
   };
-  assert.deepEqual(await warnings({ ENDPOINTS: "a.invalid:50051" }), ["ignored-variable"]);
-  assert.deepEqual(await warnings({ URL: "http://a.invalid:50080" }), ["ignored-variable"]);
-  assert.deepEqual(await warnings({ ENDPOINTS: "a.invalid:50051" }, "http://localhost:50080"), []);
-  assert.deepEqual(await warnings({ ENDPOINTS: "127.0.0.1:50051" }), []);
-  assert.deepEqual(await warnings({}), []);
+  for (const [name, values] of Object.entries(spellings)) {
+    for (const value of values) {
+      setVariables({ [name]: value });
+      new Distlock(); // connects only on first use
+    }
+  }
 });

@@ -61,10 +61,9 @@ class Program {
       unary: process.argv.includes("--unary"),
       onWarning: ({ names }) => names.forEach((name) => this.warned.add(name)),
     };
-    this.client =
-      endpoint === "variables"
-        ? Distlock.fromEnv({ ...options, tokenFile: process.env.OPTION_TOKEN_FILE, bearerToken: process.env.OPTION_BEARER_TOKEN })
-        : new Distlock(endpoint, { ...options, tokenFile: process.env.DISTLOCK_TOKEN_FILE || undefined });
+    if (endpoint !== "variables") this.client = new Distlock(endpoint, { ...options, tokenFile: process.env.DISTLOCK_TOKEN_FILE || undefined });
+    else if (process.env.OPTION_NO_ENDPOINTS) this.client = new Distlock(undefined, options);
+    else this.client = Distlock.fromEnv({ ...options, tokenFile: process.env.OPTION_TOKEN_FILE, bearerToken: process.env.OPTION_BEARER_TOKEN });
   }
 }
 
