@@ -35,6 +35,7 @@ export class Credentials {
       }
     }
     if (!tls?.cert !== !tls?.key) throw invalid("tls", "cert and key must be given together");
+    if (tls?.ca || tls?.cert) checkRuntime();
     this.token();
     if (tls) this.context();
   }
@@ -76,6 +77,12 @@ export class Credentials {
     }
     return this.#context;
   }
+}
+
+/** Before 1.4, Bun never calls an agent's createConnection, so it would trust other CAs and send no certificate. */
+function checkRuntime(): void {
+  const { bun } = process.versions;
+  if (bun && /^(0|1\.[0-3])\./.test(bun)) throw invalid("tls", `Bun ${bun} ignores the CA and the client certificate; upgrade to Bun 1.4 or later`);
 }
 
 /** Returns a token without the white space around it. The error omits the value, which is a secret. */

@@ -5,16 +5,17 @@ import { cpSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import * as file from "node:test";
 import { test } from "node:test";
-import { packageDir, run, serve, tempDir } from "./helpers.mjs";
+import { binary as distlock, packageDir, run, serve, tempDir } from "./helpers.mjs";
 
 const deno = { package: `@deno/linux-${process.arch}-glibc`, binary: "deno", args: ["run", "-A", "--no-lock"] };
 const bun = { package: `@oven/bun-linux-${process.arch === "arm64" ? "aarch64" : process.arch}`, binary: "bin/bun", args: [] };
 const runtimes = {
-  "deno-2.5": { ...deno, version: "2.5.6", hasSocket: true },
-  "deno-2.9": { ...deno, version: "2.9.10", hasSocket: true },
-  "bun-1.2": { ...bun, version: "1.2.23", hasSocket: false },
-  "bun-1.3": { ...bun, version: "1.3.14", hasSocket: false },
-  "bun-1.5": { ...bun, version: "1.5.0", hasSocket: true },
+  "deno-2.5": { ...deno, version: "2.5.6", hasSocket: true, tls: undefined },
+  "deno-2.9": { ...deno, version: "2.9.10", hasSocket: true, tls: "works" },
+  "bun-1.2": { ...bun, version: "1.2.23", hasSocket: false, tls: "refused" },
+  "bun-1.3": { ...bun, version: "1.3.14", hasSocket: false, tls: "refused" },
+  "bun-1.4": { ...bun, version: "1.4.0", hasSocket: true, tls: "works" },
+  "bun-1.5": { ...bun, version: "1.5.0", hasSocket: true, tls: "works" },
 };
 
 const dir = process.env.RUNTIMES_DIR || tempDir();
@@ -44,7 +45,24 @@ writeFileSync(program, `
     console.log(JSON.stringify(warnings));
   })();`);
 
-for (const [name, { binary, args, hasSocket }] of Object.entries(runtimes)) {
+const at = (name: string): string => join(project, name);
+for (const args of [["init"], ["server", "--host", "127.0.0.1"], ["client", "billing"]]) await run(distlock, ["cert", ...args, "--dir", project]);
+writeFileSync(at("policy.yaml"), 'bindings: [{role: operator, principals: ["*"]}]');
+const secure = await serve(file, "--tls-cert", at("server.crt"), "--tls-key", at("server.key"), "--tls-client-ca", at("ca.crt"), "--policy", at("policy.yaml"));
+writeFileSync(at("tls.cjs"), `
+  const { Distlock } = require("@distlock/client");
+  const [url, name] = process.argv.slice(2);
+  (async () => {
+    const client = new Distlock(url, { tls: { ca: "ca.crt", cert: "billing.crt", key: "billing.key" } });
+    return client.using(name, {}, async () => (await client.get(name)).holders[0].principal).finally(() => client.close());
+  })().then(console.log, (error) => console.log(error.message));`);
+
+for (const [name, { binary, args, hasSocket, tls }] of Object.entries(runtimes)) {
+  test(`${name} uses the TLS files or refuses them`, { skip: !tls }, async () => {
+    const { stdout } = await run(join(dir, "node_modules", name, binary), [...args, "tls.cjs", secure.url, name], { env, cwd: project, timeout: 120_000 });
+    assert.match(stdout, tls === "works" ? /^cert:billing\n$/ : /^tls: .*upgrade to Bun/);
+  });
+
   test(`${name} works with a host name, and warns once if it has no socket`, async () => {
     const url = `http://localhost:${server.port}`;
     const options = { env, cwd: project, timeout: 120_000 };

@@ -81,6 +81,19 @@ test("a new connection uses the current certificate, unless it does not match it
   assert.equal(await principal(client), "cert:ops");
 });
 
+test("TLS files are refused on a Bun that would ignore them", (t) => {
+  t.after(() => delete process.versions.bun);
+  for (const bun of ["1.2.23", "1.3.14"]) {
+    process.versions.bun = bun;
+    for (const tls of [{ ca }, { cert: at("ops.crt"), key: at("ops.key") }]) assert.throws(() => new Distlock(server.url, { tls }), /upgrade to Bun 1\.4/);
+    new Distlock(server.url, { tls: {} });
+  }
+  for (const bun of ["1.4.0", "1.10.0", "2.0.0"]) {
+    process.versions.bun = bun;
+    new Distlock(server.url, { tls: { ca } });
+  }
+});
+
 test("a TLS mismatch ends even an unlimited wait", async (t) => {
   await cli("cert", "init", "--dir", "other");
   await cli("cert", "client", "billing", "--dir", "other");
