@@ -19,6 +19,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests that closing a client or lease frees no lock under running work. */
 class ClosingTest {
@@ -121,6 +123,36 @@ class ClosingTest {
             proxy.script("release", HttpProxy.refuse(7, "PERMISSION_DENIED"));
             node.acquire("refused", OPTIONS).close();
             log.await("the release of lock \"refused\"");
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"TOKEN_EXPIRED", "TOKEN_UNKNOWN", "TOKEN_INVALID", "CERTIFICATE_UNNAMED", "NOT_OWNER"})
+    void releaseOutlastsRejectedCredentials(String reason) throws Exception {
+        try (var proxy = new HttpProxy(SERVER); var node = Distlock.builder(proxy.url()).build()) {
+            Lease lease = node.lease(HOUR);
+            Hold hold = lease.acquire("rejected/released");
+            lease.acquire("rejected/abandoned");
+            var retried = new CountDownLatch(1);
+            var mayArrive = new CountDownLatch(1);
+            proxy.script("release", HttpProxy.refuse(16, reason), forward -> {
+                retried.countDown();
+                mayArrive.await();
+                return forward.call();
+            });
+            var release = new Background<>(() -> {
+                hold.release(HOUR);
+                return null;
+            });
+            retried.await();
+            assertEquals(reason, node.session.cleanup.await(new CompletableFuture<>(), Duration.ZERO).reason(), "a timeout must report the rejection");
+            mayArrive.countDown();
+            release.result();
+            assertEquals(List.of(), other.holders("rejected/released"));
+
+            proxy.script("abandon", HttpProxy.refuse(16, reason));
+            lease.close();
+            other.acquire("rejected/abandoned", OPTIONS).close();
         }
     }
 
