@@ -41,10 +41,10 @@ conform() {
 
 cd ../conformance
 if test -z "${FULL:-}"; then
-	conform '' -without fork,silence
+	conform '' -without fork,lazy-watch,silence
 	exit
 fi
-conform '' -without fork
-conform --unary -without fork
-conform '' -without fork -nginx upgrade
-conform '' -without fork -nginx plain
+conform '' -without fork,lazy-watch
+conform --unary -without fork,lazy-watch
+conform '' -without fork,lazy-watch -nginx upgrade
+conform '' -without fork,lazy-watch -nginx plain

@@ -144,7 +144,14 @@ final class HoldState {
         if (why instanceof LockLostException loss) {
             end(loss.lossCause().equals(LockLostException.UNREACHABLE) ? lossAtDeadline() : loss.about(subject));
         } else {
-            end(why);
+            end(published ? new LockLostException(subject, LockLostException.CLOSED, "", "its lease was closed") : why);
+        }
+    }
+
+    /** Prepares for the loss that the current thread causes by closing the lease or client. An interrupt would hit that thread's later work. */
+    void spareClosingThread() {
+        if (interrupt != null && !outlivesClose()) {
+            interrupt.spareCurrentThread();
         }
     }
 

@@ -148,8 +148,9 @@ final class LeaseState implements Renewer.Listener {
         }
     }
 
-    /** Cancels the acquisitions, and releases the holds without lock-delays. If some outlive that, the lease continues until they end. */
+    /** Cancels the acquisitions, reports the holds as lost, and frees them without lock-delays. If some outlive that, the lease continues for them. */
     List<CompletableFuture<?>> close(DistlockException why) {
+        holds.forEach(HoldState::spareClosingThread);
         boolean continues = holds.stream().anyMatch(HoldState::outlivesClose);
         if (!continues && !implicit) {
             end(why);

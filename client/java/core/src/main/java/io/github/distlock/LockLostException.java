@@ -7,6 +7,7 @@ public final class LockLostException extends DistlockException {
     static final String UNREACHABLE = "unreachable";
     static final String RECALLED = "recalled";
     static final String OVERDUE = "overdue";
+    static final String CLOSED = "closed";
 
     private final String subject;
     private final String lossCause;
@@ -28,7 +29,7 @@ public final class LockLostException extends DistlockException {
     }
 
     /**
-     * Returns why the lock was lost: {@code unreachable} if no renewal was acknowledged in time, {@code closed} if the client was
+     * Returns why the lock was lost: {@code unreachable} if no renewal was acknowledged in time, {@code closed} if the client or lease was
      * closed, or the server's cause, such as {@code expired}, {@code revoked}, {@code force-released}, {@code recalled} or {@code overdue}.
      */
     public String lossCause() {

@@ -8,15 +8,25 @@ final class LossInterrupt {
     private final Thread target;
     private boolean sent;
     private volatile boolean due;
+    private volatile boolean spared;
 
     LossInterrupt(Thread target) {
         this.target = target;
     }
 
+    /** Disables later triggers if the current thread is the target. */
+    void spareCurrentThread() {
+        if (Thread.currentThread().equals(target)) {
+            spared = true;
+        }
+    }
+
     /** Sends the interrupt in the background. */
     void trigger() {
-        due = true;
-        Threads.executeUrgent(this::flush);
+        if (!spared) {
+            due = true;
+            Threads.executeUrgent(this::flush);
+        }
     }
 
     /** Returns once a triggered interrupt has been sent, so that it cannot hit the thread's later work. */

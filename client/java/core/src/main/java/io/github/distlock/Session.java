@@ -107,7 +107,7 @@ final class Session implements Servers.Listener {
     }
 
     static LockLostException closedLoss(String subject) {
-        return new LockLostException(subject, "closed", "", "the client was closed");
+        return new LockLostException(subject, LockLostException.CLOSED, "", "the client was closed");
     }
 
     /** Takes a step of closing unless another call has, and waits for the releases either way, because the JVM may exit next. */

@@ -85,13 +85,35 @@ class ClosingTest {
         Hold kept = lease.acquire("lease/kept", KEPT);
         Hold plain = lease.acquire("lease/plain", OPTIONS);
         lease.close();
-        assertFalse(plain.isHeld());
+        assertThrows(LockLostException.class, plain::close);
         other.acquire("lease/plain", OPTIONS);
         assertEquals("RELEASED", assertThrows(DistlockException.class, () -> lease.acquire("late")).reason());
         assertTrue(kept.isHeld());
         assertEquals(1, other.holders("lease/kept").size());
         kept.close();
         other.acquire("lease/kept", OPTIONS);
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"lease", "client"})
+    void closeReportsALossAndInterruptsOnlyOtherThreads(String closed) throws Exception {
+        Lease lease = client.lease(HOUR);
+        LockOptions interrupting = OPTIONS.interruptOnLoss(true);
+        Hold own = lease.acquire("running/own", interrupting);
+        var acquired = new CompletableFuture<Hold>();
+        var work = new Background<>(() -> {
+            try (Hold hold = lease.acquire("running/other", interrupting)) {
+                acquired.complete(hold);
+                return assertThrows(InterruptedException.class, () -> new CountDownLatch(1).await());
+            }
+        });
+        var lost = acquired.get().lost();
+        (closed.equals("lease") ? lease : client).close();
+        assertEquals("closed", lost.get().lossCause());
+        assertInstanceOf(LockLostException.class, work.failure());
+        assertThrows(LockLostException.class, own::close);
+        assertFalse(Thread.interrupted(), "the closing thread was interrupted");
+        other.acquire(List.of("running/own", "running/other"), OPTIONS).close();
     }
 
     @Test

@@ -171,7 +171,8 @@ final class ConformanceProgram implements AutoCloseable {
                 client.elect(name, options(command), hold -> endJob(hold, ending));
                 return;
             }
-            try (Hold hold = client.acquire(name, options(command))) {
+            Locker locker = command.has("under") ? leases.get(command.getString("under")) : client;
+            try (Hold hold = locker.acquire(name, options(command))) {
                 hold.runJob(() -> endJob(hold, ending));
             }
         } catch (JobError | InterruptedException | ExecutionException e) {
@@ -190,6 +191,7 @@ final class ConformanceProgram implements AutoCloseable {
             case "error" -> throw new JobError();
             case "abort" -> throw new InterruptedException();
             case "recall" -> hold.recalled().join();
+            case "end" -> hold.lost().exceptionally(canceled -> null).join();
             default -> { }
         }
     }
