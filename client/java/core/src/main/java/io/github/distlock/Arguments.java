@@ -45,6 +45,9 @@ final class Arguments {
         if (value.compareTo(Duration.ofMillis(leastMillis)) < 0 || value.compareTo(YEAR) > 0) {
             throw new IllegalArgumentException(argument + " must be from " + leastMillis + " ms to a year; got " + value);
         }
+        if (!value.isZero() && value.toMillis() == 0) {
+            throw new IllegalArgumentException(argument + " must be zero or at least 1 ms; got " + value.toNanos() + " ns, so check the unit");
+        }
         return value;
     }
 

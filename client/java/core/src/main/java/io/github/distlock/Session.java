@@ -5,7 +5,6 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
@@ -24,7 +23,6 @@ final class Session implements Servers.Listener {
     final Alarms alarms = new Alarms(this);
     /** The leases that are being renewed. */
     final Set<LeaseState> leases = new HashSet<>();
-    final AtomicBoolean warnedOfIgnoredTtl = new AtomicBoolean();
 
     private final LeaseClock clock;
     private final Consumer<Warning> onWarning;

@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
+import java.util.function.Consumer;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -69,15 +70,25 @@ class CallersTest {
     }
 
     @Test
-    void ignoredTtlIsLoggedOnce() throws Exception {
-        try (var log = new LogCapture(); Lease lease = client.lease(HOUR)) {
+    void leaseRefusesAnotherTtl() throws Exception {
+        try (Lease lease = client.lease(HOUR)) {
             lease.acquire("ttl/default");
             lease.acquire("ttl/same", OPTIONS);
-            assertEquals(0, log.count("has no effect"));
             LockOptions shorter = OPTIONS.ttl(Duration.ofSeconds(30)).shared();
-            lease.acquire("ttl/first", shorter);
-            lease.acquire("ttl/second", shorter);
-            assertEquals(1, log.count("has no effect"));
+            assertThrows(IllegalArgumentException.class, () -> lease.acquire("ttl/shorter", shorter));
+            assertThrows(IllegalArgumentException.class, () -> lease.tryAcquire("ttl/shorter", shorter));
+            assertEquals(List.of(), other.holders("ttl/shorter"));
+        }
+    }
+
+    @Test
+    void timeInTheWrongUnitIsRefused() {
+        List<Consumer<Duration>> setters =
+                List.of(OPTIONS::holdAtLeast, OPTIONS::lockDelay, time -> OPTIONS.replace(time, ""), DivideOptions.defaults()::settle);
+        for (Consumer<Duration> setter : setters) {
+            setter.accept(Duration.ZERO);
+            setter.accept(Duration.ofMillis(1));
+            assertThrows(IllegalArgumentException.class, () -> setter.accept(Duration.ofNanos(999_999)));
         }
     }
 

@@ -107,6 +107,8 @@ final class ConformanceProgram implements AutoCloseable {
             return Map.of("error", "lost", "cause", e.lossCause(), "by", e.by(), "message", e.getMessage());
         } catch (DistlockException e) {
             return Map.of("error", ERRORS.getOrDefault(e.reason(), e.reason()), "message", e.getMessage());
+        } catch (IllegalArgumentException e) {
+            return Map.of("error", "invalid", "message", e.getMessage());
         } catch (ExecutionException | RuntimeException e) {
             return Map.of("error", e.toString());
         }
@@ -239,6 +241,6 @@ final class ConformanceProgram implements AutoCloseable {
     }
 
     static Duration seconds(JsonObject command, String field) {
-        return Duration.ofMillis(Math.round(command.getDouble(field) * 1000));
+        return Duration.ofNanos(Math.round(command.getDouble(field) * 1e9));
     }
 }
