@@ -40,7 +40,7 @@ final class ConformanceProgram implements AutoCloseable {
 
     ConformanceProgram(String urls, boolean unary) {
         boolean fromVariables = urls.equals("variables");
-        Distlock.Builder builder = fromVariables ? Distlock.builderFromEnv() : Distlock.builder(urls.split(","));
+        Distlock.Builder builder = fromVariables ? builderWithoutUrls() : Distlock.builder(urls.split(","));
         builder.unary(unary).owner("client").timeout(TIMEOUT).clock(suspension.clock).onWarning(w -> warned.addAll(w.names()));
         String bearerToken = System.getenv("OPTION_BEARER_TOKEN");
         if (bearerToken != null) {
@@ -48,6 +48,10 @@ final class ConformanceProgram implements AutoCloseable {
         }
         String tokenFile = System.getenv().getOrDefault(fromVariables ? "OPTION_TOKEN_FILE" : "DISTLOCK_TOKEN_FILE", "");
         client = tokenFile.isEmpty() ? builder.build() : builder.tokenFile(Path.of(tokenFile)).build();
+    }
+
+    private static Distlock.Builder builderWithoutUrls() {
+        return System.getenv("OPTION_NO_ENDPOINTS") == null ? Distlock.builderFromEnv() : Distlock.builder();
     }
 
     public static void main(String[] args) throws IOException {
