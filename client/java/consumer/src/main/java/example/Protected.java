@@ -7,11 +7,9 @@ import io.github.distlock.StalePassException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Callable;
-import java.util.logging.Logger;
 import org.postgresql.ds.PGSimpleDataSource;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -38,7 +36,7 @@ public final class Protected {
         tests.successorEndsFrozenHolder();
         tests.springExceptionsAreConverted();
         tests.guardFollowsTheFunctions();
-        tests.writeWarnsOfAnOpenTransaction();
+        tests.writeRefusesTheCallersTransaction();
     }
 
     private void onlyNewestHolderWrites() throws SQLException {
@@ -78,30 +76,26 @@ public final class Protected {
         write(job(10));
     }
 
-    private void writeWarnsOfAnOpenTransaction() {
-        List<String> warnings = new ArrayList<>();
-        Logger logger = Logger.getLogger("io.github.distlock.Distlock");
-        logger.setFilter(record -> warnings.add(record.getMessage()));
-        Runnable joiningWrite = () -> {
-            try {
-                guard.write(new TransactionAwareDataSourceProxy(database), job(10), connection -> insert(connection, 10));
-            } catch (SQLException e) {
-                throw new AssertionError(e);
-            }
-        };
+    private void writeRefusesTheCallersTransaction() {
+        Callable<Integer> joiningWrite = () -> guard.write(new TransactionAwareDataSourceProxy(database), job(10), connection -> insert(connection, 10));
+        inSpring(() -> {
+            jdbc.execute("CREATE TEMPORARY TABLE written () ON COMMIT DROP");
+            expect("CONNECTION_IN_USE", thrown(DistlockException.class, joiningWrite).reason());
+            jdbc.execute("SELECT FROM written"); // a commit or rollback would have dropped the table
+
+            jdbc.execute("SAVEPOINT attempt");
+            thrown(DataAccessException.class, () -> jdbc.queryForList("SELECT 1 / 0"));
+            expect("CONNECTION_IN_USE", thrown(DistlockException.class, joiningWrite).reason());
+            jdbc.execute("ROLLBACK TO attempt");
+        });
         inSpring(() -> {
             jdbc.execute("SELECT 1"); // like a pool's test query
-            joiningWrite.run();
+            try {
+                expect(1, joiningWrite.call());
+            } catch (Exception e) {
+                throw new AssertionError(e);
+            }
         });
-        expect(List.of(), warnings);
-        for (int i = 0; i < 2; i++) {
-            inSpring(() -> {
-                jdbc.execute("CREATE TEMPORARY TABLE written () ON COMMIT DROP");
-                joiningWrite.run();
-            });
-        }
-        expect(1, warnings.size());
-        logger.setFilter(null);
     }
 
     private static Pass job(long token) {

@@ -15,6 +15,9 @@ import javax.sql.DataSource;
  * would commit or roll back part of the first.
  */
 final class ReservedConnection implements AutoCloseable {
+    /** The names are those of pgJDBC's enum. */
+    enum TransactionState { IDLE, OPEN, FAILED }
+
     /** The running writes of all guards, by the driver's connection. Its monitor also guards {@link #refused}. */
     private static final IdentityHashMap<Connection, ReservedConnection> RUNNING = new IdentityHashMap<>();
 
@@ -39,9 +42,12 @@ final class ReservedConnection implements AutoCloseable {
             }
             running.refused.add(reserved.connection);
         }
+        throw refusal(passes, "the connection is in use by another write; use a connection pool, or call admit instead if the write is nested");
+    }
+
+    static DistlockException refusal(Collection<Pass> passes, String problem) {
         String resources = passes.stream().map(pass -> "\"" + pass.resource() + "\"").collect(Collectors.joining(", "));
-        throw new DistlockException("CONNECTION_IN_USE", "cannot write to " + resources
-                + ": the connection is in use by another write; use a connection pool, or call admit instead if the write is nested");
+        return new DistlockException("CONNECTION_IN_USE", "cannot write to " + resources + ": " + problem);
     }
 
     /** Returns the connection behind any wrappers. Spring's unwrap to themselves, but do not wrap the metadata. */
@@ -57,12 +63,12 @@ final class ReservedConnection implements AutoCloseable {
         return connection;
     }
 
-    /** Reports whether pgJDBC knows of an open transaction. JDBC has no such method, so with another driver this returns false. */
-    boolean isInTransaction() {
+    /** Returns the state that pgJDBC reports. With another driver, or a pool that hides pgJDBC, only the auto-commit mode is known. */
+    TransactionState transactionState() throws SQLException {
         try {
-            return String.valueOf(identity.getClass().getMethod("getTransactionState").invoke(identity)).equals("OPEN");
-        } catch (ReflectiveOperationException e) {
-            return false;
+            return TransactionState.valueOf(String.valueOf(identity.getClass().getMethod("getTransactionState").invoke(identity)));
+        } catch (ReflectiveOperationException | IllegalArgumentException e) {
+            return connection.getAutoCommit() ? TransactionState.IDLE : TransactionState.OPEN;
         }
     }
 

@@ -3,6 +3,7 @@ package io.github.distlock;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
@@ -23,11 +24,17 @@ import org.junit.jupiter.api.Test;
 
 /** Tests the guard without a database. internal/test/suite/stores runs it against PostgreSQL. */
 class JdbcGuardTest {
+    /** A connection that reports its transaction's state, as pgJDBC's does. */
+    public interface PgConnection extends Connection {
+        Object getTransactionState();
+    }
+
     private static final List<Pass> PASS = List.of(new Pass("a", 7, 5));
 
     private final List<String> statements = new ArrayList<>();
     private final JdbcGuard guard = JdbcGuard.postgresql();
     private String lastArgument = "";
+    private String transactionState = "IDLE";
 
     @Test
     void statementsAreThoseOfTheOtherLanguages() throws Exception {
@@ -120,6 +127,23 @@ class JdbcGuardTest {
     }
 
     @Test
+    void callersTransactionIsRefusedAndLeftOpen() {
+        transactionState = "OPEN";
+        assertRefused(connection("731"));
+        transactionState = "FAILED";
+        assertRefused(connection());
+        assertRefused((Connection) fake(Connection.class, List.of("731").iterator())); // a pool that hides the driver
+    }
+
+    @Test
+    void transactionThatHasOnlyReadIsTakenOver() throws Exception {
+        transactionState = "OPEN";
+        List<String> calls = new ArrayList<>();
+        guard.write(sharing(connection(null, "5", "{number}"), calls), PASS, connection -> 0);
+        assertTrue(calls.contains("commit"), calls::toString);
+    }
+
+    @Test
     void workMayAdmitAndWriteOnAnotherConnection() throws Exception {
         DataSource pool = proxy(DataSource.class, (self, method, args) -> connection("5", "{number}"));
         guard.write(sharing(connection("5", "5", "{number}"), new ArrayList<>()), PASS, connection -> {
@@ -129,6 +153,15 @@ class JdbcGuardTest {
             lastArgument = number;
             return 0;
         });
+    }
+
+    private void assertRefused(Connection connection) {
+        List<String> calls = new ArrayList<>();
+        var refusal = assertThrows(DistlockException.class, () -> guard.write(sharing(connection, calls), PASS, unused -> 0));
+        assertEquals("CONNECTION_IN_USE", refusal.reason());
+        assertTrue(refusal.getMessage().contains("call admit"), refusal.getMessage());
+        calls.retainAll(List.of("commit", "rollback", "setAutoCommit", "close"));
+        assertEquals(List.of("close"), calls);
     }
 
     /** Returns a data source that wraps one connection anew for each caller, and records the calls to it. */
@@ -145,7 +178,7 @@ class JdbcGuardTest {
 
     /** Returns a connection that records its statements, and answers them with the results in order. {number} is the last admission's. */
     private Connection connection(String... results) {
-        return (Connection) fake(Connection.class, Arrays.asList(results).iterator());
+        return (Connection) fake(PgConnection.class, Arrays.asList(results).iterator());
     }
 
     private Object fake(Class<?> role, Iterator<String> results) {
@@ -156,6 +189,7 @@ class JdbcGuardTest {
             }
             case "executeQuery" -> fake(ResultSet.class, results);
             case "getAutoCommit" -> false;
+            case "getTransactionState" -> transactionState;
             case "getMetaData" -> proxy(DatabaseMetaData.class, (metadata, getConnection, none) -> self);
             case "unwrap" -> self;
             case "next" -> true;
