@@ -16,23 +16,33 @@ final class TaskHold {
 
     final Hold hold;
     private final AtomicBoolean lossLogged = new AtomicBoolean();
+    private final TaskInterrupt interrupt = new TaskInterrupt();
+    /** Whether the locking thread is known to work on the task until it unlocks. */
+    private final boolean runsInExecutor;
     private volatile boolean finished;
     private volatile boolean overdue;
 
-    private TaskHold(Hold hold) {
+    private TaskHold(Hold hold, boolean runsInExecutor) {
         this.hold = hold;
+        this.runsInExecutor = runsInExecutor;
     }
 
     @SuppressWarnings("FutureReturnValueIgnored")
     static TaskHold begin(Hold hold) {
-        TaskHold task = makeCurrent(hold);
-        hold.lost().thenAccept(task::logLoss);
+        TaskHold task = push(new TaskHold(hold, Callers.isExecutorLocking()));
+        hold.lost().thenAccept(loss -> {
+            task.interrupt.send();
+            task.logLoss(loss);
+        });
         return task;
     }
 
     /** Makes a hold the thread's innermost one, and calls none of its methods. */
     static TaskHold makeCurrent(Hold hold) {
-        var task = new TaskHold(hold);
+        return push(new TaskHold(hold, false));
+    }
+
+    private static TaskHold push(TaskHold task) {
         TASKS.get().removeIf(earlier -> earlier.finished || earlier.overdue); // a caller may never unlock, and rely on lockAtMostFor
         TASKS.get().push(task);
         return task;
@@ -46,6 +56,17 @@ final class TaskHold {
     void finish() {
         finished = true;
         TASKS.get().remove(this);
+        if (interrupt.withdraw()) {
+            TASKS.get().forEach(outer -> outer.interrupt.restore());
+        }
+    }
+
+    /** Ends the task after a failed extension. If another thread has tried that, as KeepAliveLockProvider's does, the task is still running. */
+    void finishUnextended() {
+        if (runsInExecutor) {
+            interrupt.sendToOtherThread();
+        }
+        finish();
     }
 
     /** ShedLock has no way to report a loss, and an exception would hide the task's result. */
@@ -60,7 +81,10 @@ final class TaskHold {
     /** Logs after the release, because a logger may block. */
     void releaseOverdue() {
         overdue = true;
-        hold.recordOutcome(new TimeoutException());
+        hold.setOutcome(false, TimeoutException.class.getName()); // the interrupted job would erase a recorded outcome
+        if (runsInExecutor) {
+            interrupt.send();
+        }
         release();
         LOG.log(System.Logger.Level.WARNING, "released " + hold + ": its task has run for longer than lockAtMostFor");
     }

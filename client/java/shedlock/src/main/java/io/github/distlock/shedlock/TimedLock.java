@@ -43,10 +43,8 @@ final class TimedLock extends AbstractSimpleLock {
     @SuppressWarnings("FutureReturnValueIgnored")
     protected void doUnlock() {
         task.finish();
-        if (!stopTimer()) {
-            return;
-        }
-        long left = keepFor - (System.nanoTime() - start);
+        // An overdue task also waits for the release, or its next run could find the lock held.
+        long left = stopTimer() ? keepFor - (System.nanoTime() - start) : 0;
         if (left > 0) {
             schedule(task::release, left);
         } else {
@@ -61,7 +59,7 @@ final class TimedLock extends AbstractSimpleLock {
         if (stopped && inTime && task.hold.isHeld()) {
             return Optional.of(new TimedLock(task, extension, extension.getLockAtLeastFor()));
         }
-        task.finish(); // ShedLock does not unlock after a failed extension
+        task.finishUnextended(); // ShedLock does not unlock after a failed extension
         if (stopped) {
             task.release();
         }

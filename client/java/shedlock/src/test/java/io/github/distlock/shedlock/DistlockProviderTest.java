@@ -14,6 +14,7 @@ import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
@@ -98,7 +99,9 @@ class DistlockProviderTest extends AbstractExtensibleLockProviderIntegrationTest
 
     private void crashWhileHolding(Duration atLeast) throws IOException {
         try (var route = new TcpProxy(SERVER); var node = Distlock.builder(route.url()).build()) {
-            SimpleLock lock = new DistlockProvider(node, "shedlock/", SHORT_TTL).lock(lockConfig(LOCK_NAME1, Duration.ofDays(1), atLeast)).orElseThrow();
+            var provider = new DistlockProvider(node, "shedlock/", SHORT_TTL);
+            var configuration = lockConfig(LOCK_NAME1, Duration.ofDays(1), atLeast);
+            SimpleLock lock = CompletableFuture.supplyAsync(() -> provider.lock(configuration), task -> new Thread(task).start()).join().orElseThrow();
             route.partition();
             assertUnlocked(LOCK_NAME1);
             assertEquals(Optional.empty(), lock.extend(Duration.ofDays(1), Duration.ZERO));

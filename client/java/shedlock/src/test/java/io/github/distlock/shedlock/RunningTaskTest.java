@@ -1,5 +1,6 @@
 package io.github.distlock.shedlock;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
@@ -16,10 +17,14 @@ import io.github.distlock.testing.TestServer;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockExtender;
+import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.core.LockingTaskExecutor;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.AutoClose;
@@ -112,11 +117,98 @@ class RunningTaskTest {
     void lossIsLoggedWhileTheTaskRuns() throws Throwable {
         try (var log = new LogCapture()) {
             run("broken", () -> {
-                other.recall(other.holders("broken").get(0), Duration.ZERO, "");
+                breakAndAwaitInterrupt("broken");
+                assertTrue(Thread.interrupted());
                 log.await("lock \"broken\" lost");
                 assertThrows(LockLostException.class, DistlockProvider.currentHold()::pass);
             });
         }
+    }
+
+    @Test
+    void interruptEndsWithItsTask() throws Throwable {
+        run("surviving", () -> {
+            run("ending", () -> breakAndAwaitInterrupt("ending"));
+            assertFalse(Thread.interrupted());
+        });
+    }
+
+    @Test
+    void nestedTaskKeepsTheInterruptOfTheOuterOne() throws Throwable {
+        try (var log = new LogCapture()) {
+            run("nest/outer", () -> {
+                run("nest/inner", () -> {
+                    breakAndAwaitInterrupt("nest/inner");
+                    inBackground(() -> {
+                        other.forceRelease("nest/outer", "");
+                        return log.await("lock \"nest/outer\" lost");
+                    });
+                });
+                assertTrue(Thread.currentThread().isInterrupted());
+            });
+        }
+        assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void earlierInterruptOutlivesTheTask() throws Throwable {
+        try (var log = new LogCapture()) {
+            run("stopping", () -> {
+                Thread.currentThread().interrupt();
+                inBackground(() -> {
+                    other.forceRelease("stopping", "");
+                    return log.await("lock \"stopping\" lost");
+                });
+            });
+        }
+        assertTrue(Thread.interrupted());
+    }
+
+    @Test
+    void lossAfterUnlockInterruptsNothing() throws Exception {
+        var interrupting = new DistlockProvider(client, "", LockOptions.defaults().interruptOnLoss(true));
+        interrupting.lock(task("kept", DAY)).orElseThrow().extend(DAY, DAY).orElseThrow().unlock(); // the client keeps the hold for a day
+        try (var log = new LogCapture()) {
+            other.forceRelease("kept", "");
+            log.await("lock \"kept\" lost");
+        }
+        assertFalse(Thread.interrupted());
+    }
+
+    @Test
+    void overdueTaskIsInterruptedAndFails() throws Throwable {
+        try (var proxy = new HttpProxy(SERVER); var proxied = Distlock.builder(proxy.url()).build()) {
+            LockProvider wrapper = new DistlockProvider(proxied)::lock;
+            LockingTaskExecutor.Task job = () -> DistlockProvider.currentHold().runJob(new CountDownLatch(1)::await);
+            var executor = new DefaultLockingTaskExecutor(wrapper);
+            assertThrows(InterruptedException.class, () -> executor.executeWithLock(job, task("slow", Duration.ofMillis(1))));
+            other.acquire("shedlock/slow").close();
+            assertTrue(proxy.bodies("release").get(0).contains("TimeoutException"), proxy.bodies("release").get(0));
+        }
+    }
+
+    @Test
+    void lockThatATaskLetsExpireInterruptsNothing() throws Throwable {
+        run("sender", () -> {
+            provider.lock(task("throttle", Duration.ofMillis(1))).orElseThrow();
+            other.acquire("throttle").close();
+            assertFalse(Thread.interrupted());
+        });
+    }
+
+    @Test
+    void failedExtensionOnAnotherThreadInterruptsTheTask() throws Throwable {
+        var locked = new CompletableFuture<SimpleLock>();
+        LockProvider keepAlive = configuration -> {
+            locked.complete(provider.lock(configuration).orElseThrow());
+            return Optional.of(() -> {});
+        };
+        LockingTaskExecutor.Task job = () -> {
+            DistlockProvider.currentHold().close(); // ends the hold without the interrupt of a loss
+            assertEquals(Optional.empty(), inBackground(() -> locked.join().extend(DAY, Duration.ZERO)));
+            assertTrue(Thread.interrupted());
+        };
+        new DefaultLockingTaskExecutor(keepAlive).executeWithLock(job, task("unextended", DAY));
     }
 
     @Test
@@ -142,6 +234,18 @@ class RunningTaskTest {
         } finally {
             testEnded.complete(null);
         }
+    }
+
+    /** Leaves the interrupt pending. */
+    private void breakAndAwaitInterrupt(String name) {
+        inBackground(() -> other.forceRelease(name, ""));
+        assertThrows(InterruptedException.class, new CountDownLatch(1)::await);
+        Thread.currentThread().interrupt();
+    }
+
+    /** Waits for a call on another thread, which an interrupt of this one does not affect. */
+    private static <T> T inBackground(Callable<T> call) {
+        return CompletableFuture.supplyAsync(() -> assertDoesNotThrow(call::call)).join();
     }
 
     private void run(String name, LockingTaskExecutor.Task body) throws Throwable {

@@ -1,14 +1,21 @@
 package io.github.distlock.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.github.distlock.Distlock;
 import io.github.distlock.Hold;
 import io.github.distlock.shedlock.DistlockProvider;
 import io.github.distlock.testing.TestServer;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
+import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.LockingTaskExecutor;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -94,6 +101,19 @@ class AutoConfigurationTest {
                 .run(context -> assertThat(context).hasSingleBean(LockRegistry.class).doesNotHaveBean(LockProvider.class));
         configured.withClassLoader(new FilteredClassLoader(LockRegistry.class))
                 .run(context -> assertThat(context).hasSingleBean(LockProvider.class).doesNotHaveBean(LockRegistry.class));
+    }
+
+    @Test
+    void lossInterruptsAShedLockTask() {
+        configured.run(context -> {
+            LockingTaskExecutor.Task task = () -> {
+                other.forceRelease("shedlock/report", "");
+                new CountDownLatch(1).await();
+            };
+            var configuration = new LockConfiguration(Instant.now(), "report", Duration.ofDays(1), Duration.ZERO);
+            var executor = new DefaultLockingTaskExecutor(context.getBean(LockProvider.class));
+            assertThatThrownBy(() -> executor.executeWithLock(task, configuration)).isInstanceOf(InterruptedException.class);
+        });
     }
 
     @Test
