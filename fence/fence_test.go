@@ -2,8 +2,10 @@ package fence_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"math"
+	"strings"
 	"sync"
 	"testing"
 
@@ -223,5 +225,19 @@ func BenchmarkMemory(b *testing.B) {
 		if err := guard.Write(b.Context(), "r", pass, write); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+func TestAnotherResourcesPassAdvisesFor(t *testing.T) {
+	_, err := fence.Next("daily.txt", 0, exclusive(7).For("reports"))
+	if !errors.Is(err, fence.ErrInvalidPass) || !strings.Contains(err.Error(), `it is for "reports"; if that lock guards this resource, present pass.For("daily.txt")`) {
+		t.Errorf("Next = %v, want ErrInvalidPass with both names and the advice", err)
+	}
+}
+
+func TestPassInJSONHasOnlyItsNumbers(t *testing.T) {
+	const want = `{"Token":7,"Floor":7}`
+	if got, err := json.Marshal(exclusive(7).For("reports")); err != nil || string(got) != want {
+		t.Errorf("Marshal = %s, %v; want %s", got, err, want)
 	}
 }

@@ -8,6 +8,7 @@
 // The suite detects these mistakes:
 //
 //   - Passes are not checked, or invalid passes are accepted.
+//   - Another resource's pass is accepted.
 //   - A holder's second write is rejected.
 //   - A shared lock's token is stored instead of its floor.
 //   - The floor decreases.
@@ -166,6 +167,7 @@ var checks = []struct {
 	{"RaiseAlone", raiseAlone},
 	{"RaiseStale", raiseStale},
 	{"InvalidPass", invalidPass},
+	{"AnotherResource", anotherResource},
 	{"SharedFloors", sharedFloors},
 	{"FloorNeverFalls", floorNeverFalls},
 	{"ResourcesApart", resourcesApart},
@@ -323,6 +325,12 @@ func invalidPass(ctx context.Context, s Subject) error {
 	}
 	// None of the invalid passes changed anything.
 	return c.reads("").write(exclusive(1), "a").reads("a").err
+}
+
+// anotherResource presents a newer pass of another lock, which must not shut out the resource's holder.
+func anotherResource(ctx context.Context, s Subject) error {
+	own, other := exclusive(7).For("r"), exclusive(8).For("other")
+	return newScript(ctx, s, "r").write(own, "a").invalid(other).write(own, "b").write(other.For("r"), "c").reads("abc").err
 }
 
 // sharedFloors replaces one holder of a three-permit semaphore. The other two must be able to keep

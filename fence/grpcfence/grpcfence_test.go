@@ -576,3 +576,12 @@ func TestCanceledStream(t *testing.T) {
 		t.Errorf("RecvMsg = %v, want status Canceled, context.Canceled and the cause", err)
 	}
 }
+
+func TestWithPassDoesNotRenameAPass(t *testing.T) {
+	md, _ := metadata.FromOutgoingContext(grpcfence.WithPass(t.Context(), "r", fence.Pass{Token: 8, Floor: 8}.For("other")))
+	_, err := guarded(new(fence.Memory)).Unary()(metadata.NewIncomingContext(t.Context(), md), request("r", "x"), &grpc.UnaryServerInfo{FullMethod: "/Texts/Set"},
+		func(context.Context, any) (any, error) { return nil, nil })
+	if err = grpcfence.ErrorFrom(err, "r"); !errors.Is(err, fence.ErrInvalidPass) || !strings.Contains(err.Error(), "Pass.For") {
+		t.Errorf("the call returned %v, want ErrInvalidPass with advice", err)
+	}
+}
