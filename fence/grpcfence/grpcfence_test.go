@@ -354,7 +354,30 @@ func TestCheck(t *testing.T) {
 	if err := guarded(new(fence.Memory)).Check(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if err := (grpcfence.Interceptor{}).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "Resource is not set") {
+}
+
+func TestResourceIsRequired(t *testing.T) {
+	var i grpcfence.Interceptor
+	for name, create := range map[string]func(){"Unary": func() { i.Unary() }, "Stream": func() { i.Stream() }} {
+		t.Run(name, func(t *testing.T) {
+			defer func() {
+				if got := fmt.Sprint(recover()); !strings.Contains(got, "Resource is not set") {
+					t.Errorf("panicked with %s, want advice to set Resource", got)
+				}
+			}()
+			create()
+		})
+	}
+}
+
+func TestResourceMayComeFromThePass(t *testing.T) {
+	i := grpcfence.Interceptor{Resource: func(ctx context.Context, _ string, _ any) string {
+		name, _, _ := grpcfence.FromContext(ctx)
+		return name
+	}}
+	md := metadata.Pairs(grpcfence.KeyResource, "r", grpcfence.KeyToken, "8", grpcfence.KeyFloor, "8")
+	_, err := i.Unary()(metadata.NewIncomingContext(t.Context(), md), nil, &grpc.UnaryServerInfo{}, func(context.Context, any) (any, error) { return nil, nil })
+	if err != nil {
 		t.Error(err)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"time"
 
 	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/fence/httpfence"
@@ -21,7 +20,6 @@ func ExampleMiddleware() {
 	srv := httptest.NewServer(httpfence.Middleware{
 		Guard:    new(fence.Memory),
 		Resource: func(r *http.Request) string { return strings.TrimPrefix(r.URL.Path, "/") },
-		Timeout:  10 * time.Second, // limits how long a stalled client can block other writers
 	}.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
