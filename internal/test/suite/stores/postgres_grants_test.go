@@ -93,3 +93,22 @@ func (f *fenced) checkEveryWayToWrite() {
 		f.Errorf("write with a guard: %v", err)
 	}
 }
+
+// TestUpgradeProtectsNewPartitions follows the manual's upgrade, from functions that covered only existing partitions.
+func TestUpgradeProtectsNewPartitions(t *testing.T) {
+	t.Parallel()
+	f := newOwnedDatabase(t, postgresServer.get(t).DSN)
+	conn, old := f.connect(""), releasedFunctions(t, "f646a4f7")
+	f.must(conn, old+`CREATE TABLE $s.t (id int, v int) PARTITION BY LIST (id); CREATE TABLE $s.t0 PARTITION OF $s.t FOR VALUES IN (0);
+		SELECT $s.distlock_protect('$s.t', 'job'); CREATE TABLE $s.t1 PARTITION OF $s.t FOR VALUES IN (1);`+admit7)
+	install(t, f.db, f.schema+".distlock_fence")
+	f.expect(conn, insert, "DL003")
+	f.expect(f.connect("6:6:job"), insert, "DL001")
+	f.expect(conn, admit7+"; "+insert, "ok")
+
+	f.must(conn, old) // an old migration must not undo the upgrade
+	f.must(conn, "SELECT $s.distlock_protect('$s.t', 'job'); CREATE TABLE $s.t2 PARTITION OF $s.t FOR VALUES IN (2)")
+	f.expect(conn, "INSERT INTO $s.t1 VALUES (1)", "DL003")
+	f.expect(conn, "INSERT INTO $s.t2 VALUES (2)", "DL003")
+	f.checkEveryWayToWrite()
+}

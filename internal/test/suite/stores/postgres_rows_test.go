@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -247,6 +248,34 @@ func TestTableAndRowLocksCombine(t *testing.T) {
 	f.expect(conn, "SELECT $s.distlock_unprotect('$s.late')", "2BP01") // the parent's protection covers it
 	f.must(conn, "SELECT $s.distlock_unprotect('$s.orders'), $s.distlock_unprotect('$s.p')")
 	f.expect(conn, "UPDATE $s.orders SET id = id; UPDATE $s.p SET id = id; TRUNCATE $s.orders, $s.p", "ok")
+}
+
+func TestTableWithDisabledTriggerIsNotListed(t *testing.T) {
+	t.Parallel()
+	f, conn := newTenants(t)
+	const protect = `SELECT $s.distlock_protect('$s.orders', 'job'), $s.distlock_protect_rows('$s.orders', 't/', 'tenant'),
+		$s.distlock_protect('$s.p', 'job'), $s.distlock_protect_rows('$s.p', 't/', 'tenant')`
+	const list = "SELECT string_agg(concat(target, ':', lock), ' ') FROM $s.distlock_protected()"
+	const all = "early:job early:t/ late:job late:t/ orders:job orders:t/ p:job p:t/"
+	f.must(conn, protect)
+	for change, omitted := range map[string][]string{
+		"orders DISABLE TRIGGER USER":                      {"orders:job", "orders:t/"},
+		"orders ENABLE REPLICA TRIGGER distlock_statement": {"orders:job"},
+		"orders ENABLE ALWAYS TRIGGER distlock_statement":  nil,
+		"orders DISABLE TRIGGER distlock_keyed_statement":  {"orders:t/"},
+		"late DISABLE TRIGGER distlock_keyed_row":          {"late:t/", "p:t/"},
+		"late DISABLE TRIGGER distlock_statement":          {"late:job", "p:job"},
+	} {
+		f.must(conn, "ALTER TABLE $s."+change)
+		want := slices.DeleteFunc(strings.Fields(all), func(entry string) bool { return slices.Contains(omitted, entry) })
+		if got := f.value(conn, list); got != strings.Join(want, " ") {
+			t.Errorf("after %s: listed %s, want %s", change, got, want)
+		}
+		f.must(conn, protect)
+		if got := f.value(conn, list); got != all {
+			t.Fatalf("after %s and protecting again: listed %s, want %s", change, got, all)
+		}
+	}
 }
 
 func TestRowsTakeTheirFloorsToAnotherSchema(t *testing.T) {
