@@ -156,3 +156,64 @@ def test_binary_floor_is_reported_as_damaged(store: Any) -> None:
     guard = distlock.RedisGuard(store)
     store.set(guard.floor_key("job"), b"\xff")
     pytest.raises(distlock.DistlockError, guard.raise_floor, PASS, "job").match("damaged")
+
+
+class Outage:
+    """A client whose next write is resent after an outage. It lets time pass by moving Redis's expiry times and the write's deadline back."""
+
+    def __init__(self, store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.store, self.seconds, self.now, self.calls = store, 0, 0.0, 0
+        self.skew = 0  # the error of the next reading of Redis's time
+        monkeypatch.setattr(distlock.redisguard, "clock", types.SimpleNamespace(now=lambda: self.now), raising=False)
+
+    def eval(self, script: str, key_count: int, *args: Any) -> Any:
+        self.calls += 1
+        result = self.store.eval(script, key_count, *args)
+        if "INCR" not in args:
+            skew, self.skew = self.skew, 0
+            return [result[0] + skew]
+        seconds, self.seconds = self.seconds, 0
+        if not seconds:
+            return result
+        self.now += seconds
+        self.store.pexpire(args[1], self.store.pttl(args[1]) - seconds * 1000)
+        keep, *deadline = str(args[key_count + 3]).split()
+        lifetime = " ".join([keep, *(str(int(at) - seconds * 1000) for at in deadline)])
+        return self.store.eval(script, key_count, *args[: key_count + 3], lifetime, *args[key_count + 4 :])
+
+
+@pytest.mark.parametrize("seconds", [20, 62, 91, 86400])
+def test_write_is_applied_once_after_any_outage(store: Any, monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
+    client = Outage(store, monkeypatch)
+    guard, client.seconds = distlock.RedisGuard(client), seconds
+    if seconds < 90:
+        assert guard.write(PASS, "job", ("INCR", "n")) == []
+    else:
+        pytest.raises(distlock.DistlockError, guard.write, PASS, "job", ("INCR", "n")).match("write to job .* may have been applied")
+    assert store.get("n") == b"1"
+
+
+@pytest.mark.parametrize("skew", [-86400, -50, 86400])
+def test_wrong_reading_of_the_time_neither_loses_nor_repeats_a_write(store: Any, monkeypatch: pytest.MonkeyPatch, skew: int) -> None:
+    client = Outage(store, monkeypatch)
+    client.skew, client.seconds = skew, 20
+    distlock.RedisGuard(client).write(PASS, "job", ("INCR", "n"))
+    assert store.get("n") == b"1"
+
+
+def test_time_is_read_once_a_minute(store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = Outage(store, monkeypatch)
+    guard = distlock.RedisGuard(client)
+    for client.now, calls in (0, 2), (59, 3), (61, 5):
+        guard.write(PASS, "job", ("INCR", "n"))
+        assert client.calls == calls
+
+
+@pytest.mark.parametrize("time_command", ["+time", "-time"])
+def test_deadline_needs_neither_the_wall_clock_nor_another_permission(store: Any, monkeypatch: pytest.MonkeyPatch, time_command: str) -> None:
+    store.execute_command("ACL", "SETUSER", "app", "on", ">secret", "~fence:{job}*", "~n", "+eval", "+get", "+set", "+incr", time_command)
+    monkeypatch.setattr(time, "time", lambda: 1e9)
+    with redis.Redis(unix_socket_path=store.connection_pool.connection_kwargs["path"], username="app", password="secret") as client:
+        assert distlock.RedisGuard(client).write(PASS, "job", ("INCR", "n")) == [1]
+    (write_id,) = store.keys("fence:{job}:*")
+    assert 30 < store.ttl(write_id) <= 90

@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { Distlock, PostgresGuard, RedisGuard, StaleError } from "@distlock/client";
+import { testOutages } from "./outages.mjs";
 
 type Methods = Record<string, (amount: string) => Promise<unknown>>;
 
@@ -25,6 +26,8 @@ async function redis(): Promise<Methods> {
   const resending = new RedisGuard({ eval: (script, count, ...args) => client.eval(script, count, ...args).then(() => client.eval(script, count, ...args)) });
   assert.deepEqual(await resending.write(lock, "second", ["INCRBY", key, 2]), []);
   assert.equal(await client.get(key), "5");
+
+  await testOutages(client);
 
   const { createClient, RESP_TYPES } = await import("@redis/client");
   const nodeRedis = await createClient({ url: `redis://${address}` }).connect();
