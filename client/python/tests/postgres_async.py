@@ -279,3 +279,18 @@ async def test_collected_write_keeps_the_connection_until_its_rollback(case: Cas
     await asyncio.wait(asyncio.all_tasks() - {asyncio.current_task()})
     await case.write(connection, 9)
     assert case.database.tokens() == [9]
+
+
+@each_driver
+async def test_callers_transaction_is_left_to_the_caller(case: Case) -> None:
+    connection = await case.connect()
+    await case.write(connection, 7)
+    for end in "ROLLBACK", "COMMIT":
+        await connection.execute("BEGIN")
+        await case.guard.admit(connection, Pass(7), "job")
+        await connection.execute(case.database.insert(1))
+        for token in 6, 8:
+            with pytest.raises(distlock.InvalidError, match="write to job: .* call admit"):
+                await case.write(connection, token)
+        await connection.execute(end)
+    assert case.database.tokens() == [1, 7]

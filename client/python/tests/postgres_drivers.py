@@ -258,3 +258,57 @@ def test_column_updates_may_overlap_in_autocommit_mode(unprotected: Database) ->
     with psycopg.connect(DSN, autocommit=True) as connection:
         column.raise_floor(connection, Overlapping(), "job", 1)
     assert unprotected.execute("SELECT fence FROM {schema}.writes ORDER BY token") == [7, 8]
+
+
+@pytest.mark.parametrize("driver", ["django", "psycopg2", "psycopg", "pg8000"])
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_callers_transaction_is_left_to_the_caller(unprotected: Database, driver: str, end: str) -> None:
+    guard, column = unprotected.guard, distlock.PostgresColumn(unprotected.table, "token")
+    if driver == "django":
+        transaction.set_autocommit(False)
+    with contextlib.closing(connections["default"] if driver == "django" else engine(driver).raw_connection()) as connection:
+        connection.cursor().execute("SELECT 1")  # a transaction that has only read is continued
+        write(guard, connection, unprotected.insert(1))
+        connection.cursor().execute(unprotected.insert(2))
+        for token in 6, 7:
+            refused = pytest.raises(distlock.InvalidError, write, guard, connection, unprotected.insert(3), token)
+            assert refused.match("write to job: .* call admit") and refused.value.reason == "CONNECTION_IN_USE"
+            pytest.raises(distlock.InvalidError, guard.raise_floor, connection, Pass(token), "job").match("call admit")
+            pytest.raises(distlock.InvalidError, column.raise_floor, connection, Pass(token), "job", 1).match("pass a cursor")
+        guard.check(connection)
+        getattr(connection, end)()
+    assert unprotected.tokens() == ([1, 2] if end == "commit" else [1])
+
+
+@drivers
+def test_failed_transaction_keeps_its_savepoints(unprotected: Database, driver: str) -> None:
+    with contextlib.closing(engine(driver).raw_connection()) as connection:
+        cursor = connection.cursor()
+        cursor.execute(unprotected.insert(1))
+        cursor.execute("SAVEPOINT own")
+        pytest.raises(Exception, cursor.execute, "SELECT 1 / 0").match("division")
+        pytest.raises(Exception, write, unprotected.guard, connection, unprotected.insert(2)).match("aborted")
+        cursor.execute("ROLLBACK TO own")
+        connection.commit()
+    assert unprotected.tokens() == [1]
+
+
+def test_raw_cursors(unprotected: Database) -> None:
+    guard, column, insert = unprotected.guard, distlock.PostgresColumn(unprotected.table, "token"), f"INSERT INTO {unprotected.table} VALUES ($1)"
+
+    async def write_asynchronously() -> None:
+        async with await psycopg.AsyncConnection.connect(DSN, prepare_threshold=None, cursor_factory=psycopg.AsyncRawCursor) as connection:
+            async_guard = distlock.AsyncPostgresGuard(unprotected.floors)
+            await async_guard.check(connection)
+            async with async_guard.write(connection, Pass(7), "job"):
+                await connection.execute(insert, [2])
+
+    with psycopg.connect(DSN, prepare_threshold=None, cursor_factory=psycopg.RawCursor) as connection:
+        guard.check(connection)
+        with guard.write(connection, Pass(7), "job") as cursor:
+            cursor.execute(insert, [1])
+        column.update(connection, Pass(7), "job", 1, "token = %s", 3)
+        for cursor in psycopg.Cursor(connection), connection.cursor():
+            guard.admit(cursor, Pass(7), "job").confirm()
+    asyncio.run(write_asynchronously())
+    assert unprotected.tokens() == [2, 3]

@@ -150,10 +150,10 @@ def test_serialization_failures_are_retried() -> None:
 
 
 def test_open_transaction_is_not_retried() -> None:
-    """A retry would lose the earlier statements and commit the rest without them."""
+    """A retry would commit writes that depend on reads from an outdated snapshot."""
     late = connect("REPEATABLE READ")
     with late.cursor() as cursor:
-        cursor.execute("UPDATE accounts SET balance = balance WHERE id = 1")
+        cursor.execute("SELECT balance FROM accounts WHERE id = 1")
     guard.raise_floor(database, fixed_pass(8), "begun")
     guard.raise_floor(database, fixed_pass(8), "begun")
     raises(psycopg2.errors.SerializationFailure, "", lambda: write(fixed_pass(8), "begun", connection=late))

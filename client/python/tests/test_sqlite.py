@@ -279,3 +279,18 @@ def test_write_that_is_finalized_on_another_thread_frees_the_connection(database
     in_thread(writes.clear)
     pay(database, 7)
     assert balance(database) == 101
+
+
+def test_callers_transaction_is_neither_committed_nor_rolled_back(database: Any) -> None:
+    if getattr(database, "autocommit", None) is False:
+        pytest.skip("the connection is always in a transaction")
+    pay(database, 8)
+    database.execute("BEGIN")
+    database.execute("UPDATE accounts SET balance = 0 WHERE id = 2")
+    for token in 7, 8:
+        pytest.raises(distlock.InvalidError, pay, database, token).match("write to a: .* call admit")
+        pytest.raises(distlock.InvalidError, guard.raise_floor, database, FixedPass(token), "a").match("call admit")
+        pytest.raises(distlock.InvalidError, accounts.update, database, FixedPass(token), "a", 1, "balance = 0").match("pass a cursor")
+    guard.check(database)
+    assert balance(database, 2) == 0  # this rolls back
+    assert (balance(database), balance(database, 2)) == (101, 100)

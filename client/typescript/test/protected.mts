@@ -3,7 +3,6 @@
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { createRequire } from "node:module";
 import { after, describe, test } from "node:test";
 import { type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
 import pg from "pg";
@@ -46,34 +45,28 @@ async function connectWrapped(): Promise<Connection> {
   };
 }
 
-/** Returns a guard from a new copy of the package, which has not warned yet. */
-function freshGuard(schema: string): PostgresGuard {
-  const require = createRequire(import.meta.url);
-  delete require.cache[require.resolve("@distlock/client")];
-  const copy: { PostgresGuard: typeof PostgresGuard } = require("@distlock/client");
-  return new copy.PostgresGuard(`${schema}.distlock_fence`);
-}
-
 function testOverlap(schema: string, connect: () => Promise<Connection>): void {
   const guard = (): PostgresGuard => new PostgresGuard(`${schema}.distlock_fence`);
 
-  test("a write commits its caller's transaction, and warns of that once", async (t) => {
-    const warnings = t.mock.method(process, "emitWarning", () => undefined).mock;
-    const [connection, fresh] = [await connect(), freshGuard(schema)];
-    const write = (name: string, work: () => unknown = () => undefined) => fresh.write(connection.client, holder(1), name, work);
-    await write("first", () => assert.rejects(write("second"), inUse));
-    await write("first", () => connection.run("BEGIN"));
-    assert.equal(warnings.callCount(), 0);
-    for (let i = 0; i < 2; i++) {
+  for (const messages of ["warning", "error"]) {
+    test(`a write leaves a transaction that has written to its caller, with client_min_messages = ${messages}`, async (t) => {
+      const connection = await connect();
+      t.after(() => connection.run("ROLLBACK"));
+      const write = (work: () => unknown) => guard().write(connection.client, holder(1), "first", work);
       await connection.run("BEGIN");
-      await connection.run(`CREATE TABLE ${schema}.committed ()`);
-      await write("first");
+      await connection.run(`SET LOCAL client_min_messages = ${messages}`);
+      await connection.run(`CREATE TABLE ${schema}.pending ()`);
+      const refusal = { name: "InvalidError", reason: "CONNECTION_IN_USE", lock: "first", message: /transaction that is open .* call admit/ };
+      for (let i = 0; i < 2; i++) await assert.rejects(write(unreachable), refusal);
+      await connection.run(`TABLE ${schema}.pending`);
       await connection.run("ROLLBACK");
-      await connection.run(`DROP TABLE ${schema}.committed`);
-      assert.equal(warnings.callCount(), 1);
-    }
-    assert.match(String(warnings.calls[0].arguments[0]), /open transaction/);
-  });
+      await assert.rejects(connection.run(`TABLE ${schema}.pending`), { code: "42P01" });
+
+      await connection.run("BEGIN");
+      await connection.run("SELECT 1");
+      assert.equal(await write(() => "done"), "done");
+    });
+  }
 
   for (const outcome of ["commits", "rolls back"]) {
     test(`a write ${outcome} whole, while others on its connection are refused`, async (t) => {
