@@ -283,7 +283,8 @@ func (JobError) Error() string { return "secret" }
 // runJob runs a job that ends in the way that c.Value names.
 func (p *goProgram) runJob(ctx context.Context, c command, lease *client.Lease) (err error) {
 	if c.Under != "" { // a Lease has no scope, so the holder asks the lock
-		lock, err := lease.Acquire(ctx, c.Name)
+		_, opts := c.options()
+		lock, err := lease.Acquire(ctx, c.Name, opts...)
 		if err != nil {
 			return err
 		}

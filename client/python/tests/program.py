@@ -254,7 +254,7 @@ class Program:
 
 
 def job_options(command: Answer) -> Answer:
-    return {"shared": command.get("mode") == "shared", "limit": command.get("limit")}
+    return {"shared": command.get("mode") == "shared", "limit": command.get("limit"), "lock_delay": command.get("lock_delay", 0)}
 
 
 def jump(seconds: float) -> Answer:

@@ -99,7 +99,7 @@ async function aborted(signal: AbortSignal): Promise<void> {
 class JobError extends Error {}
 
 /** Runs a job that ends in the way that the command's value names. */
-async function runJob({ client, leases }: Program, { do: scope, name, under, value, mode, limit }: Command): Promise<void> {
+async function runJob({ client, leases }: Program, { do: scope, name, under, value, mode, limit, lock_delay }: Command): Promise<void> {
   const cancellation: unknown = AbortSignal.abort().reason;
   const job = async (signal: AbortSignal, lock: Lock): Promise<void> => {
     if (value === "end") await aborted(signal);
@@ -108,7 +108,7 @@ async function runJob({ client, leases }: Program, { do: scope, name, under, val
     if (value === "own" || value === "error") throw new JobError("secret");
     if (value === "abort") throw cancellation;
   };
-  const options = { shared: mode === "shared", limit };
+  const options = { shared: mode === "shared", limit, lockDelay: milliseconds(lock_delay) };
   const owner = under ? leases.get(under)! : client;
   await (scope === "lead" ? client.elect(name, options, job) : owner.using(name, options, job)).catch((error: unknown) => {
     if (!(error instanceof JobError) && error !== cancellation) throw error;

@@ -37,6 +37,7 @@ final class HoldState {
     private long unvouchedDeadline;
     private long recallDeadline = LeaseClock.NEVER;
     private boolean published;
+    private @Nullable Thread acquirer;
 
     HoldState(Session session, LeaseState lease, Json grant, long lockDelay, long requested, long unvouchedDeadline) {
         this.session = session;
@@ -66,6 +67,11 @@ final class HoldState {
         return published && ended == null;
     }
 
+    /** Reports whether the hold is in use, and another thread than the current one has acquired it. */
+    boolean inUseByOtherThread() {
+        return inUse() && !Thread.currentThread().equals(acquirer);
+    }
+
     boolean outlivesClose() {
         return inUse() && onClose != OnClose.RELEASE;
     }
@@ -89,6 +95,7 @@ final class HoldState {
         }
         lease.start();
         published = true;
+        acquirer = Thread.currentThread();
         onClose = options.onClose;
         interrupt = options.interruptOnLoss ? new LossInterrupt(Thread.currentThread()) : null;
         if (onClose == OnClose.DEPOSE && session.isClosed()) {

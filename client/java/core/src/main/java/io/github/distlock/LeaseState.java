@@ -148,12 +148,19 @@ final class LeaseState implements Renewer.Listener {
         }
     }
 
-    /** Cancels the acquisitions, reports the holds as lost, and frees them without lock-delays. If some outlive that, the lease continues for them. */
+    /**
+     * Cancels the acquisitions, reports the holds as lost, and frees them. If some outlive that, the lease continues for them.
+     * Lock-delays apply only if the lease itself is closed under another thread's work.
+     */
     List<CompletableFuture<?>> close(DistlockException why) {
         holds.forEach(HoldState::spareClosingThread);
         boolean continues = holds.stream().anyMatch(HoldState::outlivesClose);
         if (!continues && !implicit) {
+            boolean interruptsWork = !session.isClosed() && holds.stream().anyMatch(HoldState::inUseByOtherThread);
             end(why);
+            if (interruptsWork) {
+                return List.of(session.cleanup.deliver("leases/revoke", Map.of("leaseId", id, "own", true), cluster, this::mayExist));
+            }
             return List.of(session.cleanup.deliver("locks/abandon", Map.of("leaseId", id, "endLease", true), cluster, this::mayExist));
         }
         List<HoldState> toRelease = holds.stream().filter(hold -> hold.inUse() && !hold.outlivesClose()).toList();
