@@ -60,13 +60,8 @@ class RunningTaskTest {
     }
 
     @Test
-    void nullPrefixIsLogged() throws Exception {
-        try (var log = new LogCapture()) {
-            new DistlockProvider(client, "", LockOptions.defaults());
-            assertEquals(0, log.count("prefix is null"));
-            new DistlockProvider(client, null, LockOptions.defaults());
-            log.await("prefix is null");
-        }
+    void nullPrefixIsRefused() {
+        assertThrows(IllegalArgumentException.class, () -> new DistlockProvider(client, null, LockOptions.defaults()));
     }
 
     @Test

@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import io.github.distlock.Distlock;
 import io.github.distlock.LockOptions;
 import io.github.distlock.testing.HttpProxy;
-import io.github.distlock.testing.LogCapture;
 import io.github.distlock.testing.TestServer;
 import java.io.IOException;
 import java.time.Duration;
@@ -42,14 +41,10 @@ class ReportingRegistryTest {
     }
 
     @Test
-    void nullPrefixAndKeyAreReported() throws Exception {
-        try (var log = new LogCapture()) {
-            new ReportingRegistry((names, options) -> null, "", LockOptions.defaults());
-            assertThat(log.count("prefix is null")).isZero();
-            var registry = new ReportingRegistry((names, options) -> null, null, LockOptions.defaults());
-            log.await("prefix is null");
-            assertThrows(IllegalArgumentException.class, () -> registry.obtain(null));
-        }
+    void nullPrefixAndKeyAreRefused() {
+        assertThrows(IllegalArgumentException.class, () -> new ReportingRegistry((names, options) -> null, null, LockOptions.defaults()));
+        var registry = new ReportingRegistry((names, options) -> null, "", LockOptions.defaults());
+        assertThrows(IllegalArgumentException.class, () -> registry.obtain(null));
     }
 
     @Test
