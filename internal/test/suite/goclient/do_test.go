@@ -3,6 +3,7 @@ package goclient
 import (
 	"context"
 	"errors"
+	"reflect"
 	"testing"
 	"testing/synctest"
 
@@ -71,4 +72,66 @@ func TestDoReportsALossDespiteSuccess(t *testing.T) {
 			t.Errorf("Do across Close = %v, want ErrClosed", err)
 		}
 	})
+}
+
+func breakOwn(t *testing.T, c *client.Client, l *client.Lock) {
+	t.Helper()
+	if err := c.Admin().Break(t.Context(), l.Name(), client.BreakRequest{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLossDoesNotPassForAShutdown(t *testing.T) {
+	failed := errors.New("failed")
+	for name, afterBreak := range map[string]func(ctx context.Context, c *client.Client, cancel func()){
+		"noticed":           func(ctx context.Context, _ *client.Client, _ func()) { <-ctx.Done() },
+		"found by release":  func(context.Context, *client.Client, func()) {},
+		"caller cancels":    func(ctx context.Context, _ *client.Client, cancel func()) { <-ctx.Done(); cancel() },
+		"closed afterwards": func(ctx context.Context, c *client.Client, _ func()) { <-ctx.Done(); c.Close() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clienttest.StartInBubble(t).Client(t, withUnaryIf(name == "found by release")...)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			err := c.Do(ctx, "job", func(ctx context.Context, l *client.Lock) error {
+				breakOwn(t, c, l)
+				afterBreak(ctx, c, cancel)
+				return errors.Join(failed, context.Canceled)
+			})
+			isLoss := errors.As(err, new(*client.LostError)) || errors.Is(err, client.ErrNotHeld)
+			if !isLoss || !errors.Is(err, failed) || errors.Is(err, context.Canceled) {
+				t.Errorf("%s: Do = %v, want the loss and the function's error, but no match with context.Canceled", name, err)
+			}
+		})
+	}
+}
+
+func TestLossOfAnInnerLockFailsTheJob(t *testing.T) {
+	for runner, run := range jobRunners {
+		for _, isInnerJob := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				c := connect(t, startCluster(t))
+				inner := func(ctx context.Context, l *client.Lock) error {
+					breakOwn(t, c, l)
+					<-ctx.Done()
+					return errors.Join(ctx.Err(), l.Err())
+				}
+				err := run(c, t.Context(), "outer", func(ctx context.Context, _ *client.Lock) error {
+					if isInnerJob {
+						return c.Do(ctx, "inner", inner)
+					}
+					l := acquire(t, c, "inner")
+					return inner(l.Context(), l)
+				})
+				if !errors.As(err, new(*client.LostError)) || errors.Is(err, context.Canceled) {
+					t.Errorf("%s = %v, want a loss and no match with context.Canceled", runner, err)
+				}
+				h, err := c.History(t.Context(), "outer")
+				want := &client.Outcome{Detail: "client.LostError"}
+				if err != nil || len(h.Entries) != 1 || !reflect.DeepEqual(h.Entries[0].Outcome, want) {
+					t.Errorf("History = %+v, %v; want one hold with the outcome %+v", h, err, want)
+				}
+			})
+		}
+	}
 }
