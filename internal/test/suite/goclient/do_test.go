@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/distlock/distlock/client"
 	"github.com/distlock/distlock/client/clienttest"
@@ -134,4 +135,24 @@ func TestLossOfAnInnerLockFailsTheJob(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestRevokeStopsAJobUnderTheLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := connect(t, startCluster(t))
+		lease, err := c.Grant(t.Context(), time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = c.Do(t.Context(), "job", func(_ context.Context, l *client.Lock) error {
+			lease.Revoke(t.Context())
+			if l.Err() == nil {
+				t.Error("the job believes that it holds its lock after Revoke")
+			}
+			return nil
+		}, client.UnderLeaseID(lease.ID()))
+		if lost, ok := errors.AsType[*client.LostError](err); !ok || lost.Cause != client.CauseRevoked {
+			t.Errorf("Do = %v, want a revocation", err)
+		}
+	})
 }
