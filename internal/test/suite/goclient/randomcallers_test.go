@@ -19,8 +19,8 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/explore"
 )
 
-// TestRandomCallers keeps the server and the network healthy, and varies only the caller: its contexts,
-// their causes and metadata, nested jobs, panics and Close. A seed fixes each goroutine's choices
+// TestRandomCallers keeps the server and the network healthy, and varies only the caller: its contexts, which
+// may be merged with a hold's, their causes and metadata, nested jobs, panics and Close. A seed fixes each goroutine's choices
 // but not Go's scheduling, so a failure may need -count to repeat.
 func TestRandomCallers(t *testing.T) {
 	for seed := range explore.Seeds(t, 100) {
@@ -149,8 +149,12 @@ func (c caller) context(parent context.Context) context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	choice := c.IntN(1 << 20) // one draw, so that later draws do not depend on the lengths
-	if c.IntN(5) == 0 && len(c.holds) > 0 {
-		parent = c.holds[max(len(c.holds)-1-choice%3, 0)].Context()
+	hold := context.Background()
+	if len(c.holds) > 0 {
+		hold = c.holds[max(len(c.holds)-1-choice%3, 0)].Context()
+	}
+	if c.IntN(5) == 0 {
+		parent = hold
 	}
 	if c.IntN(8) == 0 {
 		parent = withForeignToken(parent)
@@ -170,6 +174,26 @@ func (c caller) context(parent context.Context) context.Context {
 	default:
 		time.AfterFunc(delay, func() { cancel(cause) })
 	}
+	if c.IntN(5) == 0 {
+		return c.merge(ctx, hold)
+	}
+	return ctx
+}
+
+// merge returns a context that also ends with hold, which a goroutine passes on.
+func (c caller) merge(parent, hold context.Context) context.Context {
+	ctx, cancel := context.WithCancelCause(parent)
+	if c.IntN(2) == 0 {
+		context.AfterFunc(hold, func() { cancel(context.Cause(hold)) })
+		return ctx
+	}
+	go func() {
+		select {
+		case <-hold.Done():
+		case <-ctx.Done():
+		}
+		cancel(nil)
+	}()
 	return ctx
 }
 
@@ -253,11 +277,15 @@ func (k call) use(l *client.Lock, err error) {
 		return
 	}
 	k.ctx = k.context(oneOf(k.caller, context.Background(), l.Context()))
-	mustWait := k.ctx.Err() != nil
+	if k.IntN(3) == 0 {
+		k.ctx = k.merge(k.ctx, l.Context())
+	}
+	_, hasDeadline := k.ctx.Deadline()
+	mustWait := k.ctx.Err() != nil || !hasDeadline
 	err = l.Release(k.ctx)
 	k.checkUnlessBroken("Release", l, err)
 	if holds, _ := k.serverHolds(); mustWait && holds[l.Token()] != "" {
-		k.Errorf("Release with a done context returned %v before the server had released the lock", err)
+		k.Errorf("Release returned %v before the server had released the lock", err)
 	}
 }
 
@@ -282,8 +310,11 @@ func (k call) grant() {
 	}
 	ctx, cancel := context.WithTimeout(lease.Context(), time.Minute)
 	defer cancel()
+	if k.IntN(2) == 0 {
+		ctx = k.merge(context.Background(), ctx)
+	}
 	if err := lease.Revoke(ctx); err != nil && !k.process.isClosing.Load() {
-		k.Errorf("Revoke with the lease's own context = %v", err)
+		k.Errorf("Revoke with a context that follows the lease = %v", err)
 	}
 }
 
@@ -300,8 +331,15 @@ func (k call) runJob() {
 		if k.IntN(10) == 0 {
 			panic(errJobPanic)
 		}
+		if k.IntN(4) == 0 {
+			<-ctx.Done()
+			return ctx.Err()
+		}
 		return nil
 	}, k.acquireOptions()...)
+	if method == "Do" && held != nil && errors.As(held.Err(), new(*client.LostError)) && errors.Is(err, context.Canceled) {
+		k.Errorf("Do lost its lock, but its error passes for a shutdown: %v", err)
+	}
 	if held == nil {
 		k.check(method, err, client.ErrNotAcquired)
 	} else if !k.process.isClosing.Load() { // Elect may have campaigned again
