@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,13 +40,11 @@ func (c *Client) Divide(
 	for _, opt := range opts {
 		opt.divide(&o)
 	}
-	switch {
-	case !division.Group(group).IsValid():
+	if !division.Group(group).IsValid() {
 		return invalid("group", fmt.Sprintf(`the group needs a name without "/items/", got %q`, group))
-	case o.settle != nil && *o.settle < 0:
-		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", *o.settle))
-	case o.refresh <= 0:
-		return invalid("refresh", fmt.Sprintf("RefreshItems must be positive, got %v", o.refresh))
+	}
+	if err := o.check(); err != nil {
+		return err
 	}
 	w := &worker{client: c, group: division.Group(group), work: work, divideOptions: o}
 	first, err := w.readList(ctx, items)
@@ -82,6 +81,20 @@ type divideOptions struct {
 	settle  *time.Duration // nil for the default
 	refresh time.Duration
 	onError func(item string, err error)
+}
+
+func (o *divideOptions) check() error {
+	var settle time.Duration
+	if o.settle != nil {
+		settle = *o.settle
+	}
+	switch {
+	case settle < 0:
+		return invalid("settle", fmt.Sprintf("Settle must not be negative, got %v", settle))
+	case o.refresh <= 0:
+		return invalid("refresh", fmt.Sprintf("RefreshItems must be positive, got %v", o.refresh))
+	}
+	return cmp.Or(checkUnit("settle", "Settle", settle), checkUnit("refresh", "RefreshItems", o.refresh))
 }
 
 type divideOption func(*divideOptions)

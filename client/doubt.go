@@ -45,7 +45,7 @@ func checkMaxDoubt(o *acquireOptions) error {
 	case o.maxDoubt > 0 && (o.noRenew || o.leaseID != 0):
 		return invalid("max_doubt", "MaxDoubt needs renewals by this client; omit NoRenew and UnderLeaseID")
 	}
-	return nil
+	return checkUnit("max_doubt", "MaxDoubt", o.maxDoubt)
 }
 
 // WaitHeld returns nil immediately while the lock is certainly held, and blocks while it is in doubt (see

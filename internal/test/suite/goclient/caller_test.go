@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"reflect"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -342,20 +343,45 @@ func TestKnownOutageDoesNotExtendADeadline(t *testing.T) {
 	})
 }
 
-func TestZeroLimitWarnsOnce(t *testing.T) {
+func TestOptionsThatProtectNothingAreRefused(t *testing.T) {
 	runDistantScene(t, time.Millisecond, func(s *distantScene) {
-		warnings := make(chan client.Warning, 10)
-		c := s.connect(client.WithOnWarning(func(w client.Warning) { warnings <- w }))
-		acquire(s.T, c, "shared", client.Shared())
-		acquire(s.T, c, "limited", client.Limit(2))
-		acquire(s.T, c, "zero", client.Limit(0))
-		acquire(s.T, c, "zero", client.Limit(0))
-		synctest.Wait()
-		if len(warnings) != 1 {
-			s.Fatalf("got %d warnings, want 1", len(warnings))
+		c := s.connect()
+		ctx, cancel := context.WithTimeout(s.Context(), time.Minute)
+		defer cancel()
+		lease, err := c.Grant(ctx, time.Minute)
+		if err != nil {
+			s.Fatal(err)
 		}
-		if w := <-warnings; !errors.Is(w.Err, client.ErrInvalid) || w.Names[0] != "zero" {
-			s.Errorf("warning = %+v, want ErrInvalid for the lock zero", w)
+		acquireWith := func(opts ...client.AcquireOption) error {
+			_, err := c.Acquire(ctx, "a", append(opts, client.Wait(0))...)
+			return err
+		}
+		divideWith := func(opt client.DivideOption) error {
+			return c.Divide(canceledAfter(0, nil), "group", client.FixedItems(), nil, opt)
+		}
+		_, grantErr := c.Grant(ctx, time.Minute, client.MaxDoubt(300))
+		for _, test := range []struct {
+			option string
+			err    error
+		}{
+			{"Limit", acquireWith(client.Limit(0))},
+			{"AtLeast", acquireWith(client.AtLeast(300))},
+			{"AtMost", acquireWith(client.AtMost(300))},
+			{"LockDelay", acquireWith(client.LockDelay(time.Millisecond - 1))},
+			{"MaxDoubt", acquireWith(client.MaxDoubt(300))},
+			{"MaxDoubt", grantErr},
+			{"TTL", acquireWith(client.TTL(time.Hour), client.UnderLeaseID(lease.ID()))},
+			{"Within", acquireWith(client.Replace(client.RecallRequest{Within: 30}))},
+			{"Within", c.Recall(ctx, "a", client.RecallRequest{Within: 30})},
+			{"Settle", divideWith(client.Settle(3))},
+			{"RefreshItems", divideWith(client.RefreshItems(5))},
+		} {
+			if !errors.Is(test.err, client.ErrInvalid) || !strings.Contains(test.err.Error(), test.option) {
+				s.Errorf("error = %v, want ErrInvalid that names %s", test.err, test.option)
+			}
+		}
+		if err := acquireWith(client.AtLeast(time.Millisecond), client.LockDelay(time.Millisecond)); err != nil {
+			s.Errorf("Acquire with delays of 1ms = %v, want a grant", err)
 		}
 	})
 }
