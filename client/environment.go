@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -130,17 +131,22 @@ func invalidVariable(name, problem string) error {
 	return invalid(name, fmt.Sprintf("%s=%q: %s", name, os.Getenv(name), problem))
 }
 
-// ErrEndpointsIgnored is the error of the Warning that New was given no endpoints, although
-// DISTLOCK_ENDPOINTS names another server than DefaultEndpoint.
-var ErrEndpointsIgnored = errors.New("DISTLOCK_ENDPOINTS is ignored; call NewFromEnv to use it")
+// checkDefaultEndpoint refuses DefaultEndpoint if the environment names another server, whose clients would not
+// see this one's locks. Obeying the variable instead would send a program's tests to production.
+func checkDefaultEndpoint() error {
+	list := strings.TrimSpace(os.Getenv("DISTLOCK_ENDPOINTS"))
+	if list == "" || slices.ContainsFunc(strings.Split(list, ","), isDefaultEndpoint) {
+		return nil
+	}
+	return invalidVariable("DISTLOCK_ENDPOINTS", "New without endpoints would use "+DefaultEndpoint+" instead; call NewFromEnv, or pass the endpoints")
+}
 
-// warnIfEndpointsIgnored warns a client of the default endpoint if the environment names another server.
-func (e *env) warnIfEndpointsIgnored() {
-	list := os.Getenv("DISTLOCK_ENDPOINTS")
-	isDefault := func(endpoint string) bool {
-		return slices.Contains([]string{DefaultEndpoint, "127.0.0.1:50051", "[::1]:50051"}, strings.TrimSpace(endpoint))
+// isDefaultEndpoint reports whether endpoint is a spelling of DefaultEndpoint.
+func isDefaultEndpoint(endpoint string) bool {
+	host, port, _ := net.SplitHostPort(strings.ToLower(strings.TrimSpace(endpoint)))
+	if ip := net.ParseIP(host); ip != nil {
+		host = ip.String()
 	}
-	if list != "" && !slices.ContainsFunc(strings.Split(list, ","), isDefault) {
-		e.warn(fmt.Sprintf("using %s instead of %q", DefaultEndpoint, list), Warning{Err: ErrEndpointsIgnored})
-	}
+	isLocal := slices.Contains([]string{"localhost", "localhost.", "127.0.0.1", "::1", "0.0.0.0", "::", ""}, host)
+	return isLocal && "localhost:"+port == DefaultEndpoint
 }

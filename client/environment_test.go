@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -84,30 +83,31 @@ func TestNewFromEnvRejectsMistakes(t *testing.T) {
 	}
 }
 
-func TestDefaultEndpointWarnsOfIgnoredVariable(t *testing.T) {
+func TestDefaultEndpointIsRefusedIfVariableNamesAnother(t *testing.T) {
 	for _, test := range []struct {
 		variable  string
 		endpoints []string
-		want      bool
+		isRefused bool
 	}{
 		{"a.invalid:50051", nil, true},
+		{"localhost:50052", []string{}, true},
+		{"127.0.0.2:50051", nil, true},
+		{"a.invalid", nil, true},
 		{"a.invalid:50051", []string{DefaultEndpoint}, false},
 		{"a.invalid:50051, 127.0.0.1:50051", nil, false},
+		{"LOCALHOST:50051", nil, false},
+		{"[0:0::1]:50051", nil, false},
 		{"", nil, false},
 	} {
 		setVariables(t, "ENDPOINTS="+test.variable)
-		synctest.Test(t, func(t *testing.T) {
-			warned := false
-			c, err := New(test.endpoints, WithOnWarning(func(w Warning) { warned = errors.Is(w.Err, ErrEndpointsIgnored) }))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer c.Close()
-			synctest.Wait()
-			if warned != test.want {
-				t.Errorf("New(%v) with %q warned = %v, want %v", test.endpoints, test.variable, warned, test.want)
-			}
-		})
+		c, err := New(test.endpoints) // does not connect
+		if err == nil {
+			c.Close()
+		}
+		isRefused := errors.Is(err, ErrInvalid) && strings.Contains(err.Error(), "NewFromEnv")
+		if isRefused != test.isRefused || isRefused != (err != nil) {
+			t.Errorf("New(%v) with %q = %v, want a refusal that names NewFromEnv: %v", test.endpoints, test.variable, err, test.isRefused)
+		}
 	}
 }
 
