@@ -125,28 +125,27 @@ func TestCallOnALockDoesNotReportAnotherLocksLoss(t *testing.T) {
 	})
 }
 
-// followers return contexts that are canceled at the latest when a hold ends.
-var followers = map[string]func(hold context.Context) (context.Context, context.CancelFunc){
-	"done": func(context.Context) (context.Context, context.CancelFunc) { return canceledAfter(0, nil), func() {} },
-	"derived": func(hold context.Context) (context.Context, context.CancelFunc) {
+// followHold returns a context that is canceled at the latest when a hold ends.
+func followHold(hold context.Context, kind string) (context.Context, context.CancelFunc) {
+	switch kind {
+	case "done":
+		return canceledAfter(0, nil), func() {}
+	case "derived":
 		return context.WithTimeout(hold, time.Minute)
-	},
-	"AfterFunc": func(hold context.Context) (context.Context, context.CancelFunc) {
+	case "AfterFunc":
 		ctx, cancel := context.WithCancel(context.Background())
 		context.AfterFunc(hold, cancel)
 		return ctx, cancel
-	},
-	"goroutine": func(hold context.Context) (context.Context, context.CancelFunc) {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		go func() {
-			select {
-			case <-hold.Done():
-				cancel()
-			case <-ctx.Done():
-			}
-		}()
-		return ctx, cancel
-	},
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	go func() {
+		select {
+		case <-hold.Done():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 func TestReleaseWaitsWithAnyContext(t *testing.T) {
@@ -168,7 +167,7 @@ func TestReleaseWaitsWithAnyContext(t *testing.T) {
 		},
 	}
 	for method, release := range releases {
-		for kind, follow := range followers {
+		for _, kind := range []string{"done", "derived", "AfterFunc", "goroutine"} {
 			runDistantScene(t, time.Millisecond, func(s *distantScene) {
 				c := s.connect()
 				lease, err := c.Grant(s.Context(), time.Minute)
@@ -179,7 +178,7 @@ func TestReleaseWaitsWithAnyContext(t *testing.T) {
 				if err != nil {
 					s.Fatal(err)
 				}
-				ctx, cancel := follow(l.Context())
+				ctx, cancel := followHold(l.Context(), kind)
 				defer cancel()
 				if err := release(ctx, c, lease, l); err != nil {
 					s.Errorf("%s with the context %q = %v", method, kind, err)

@@ -55,7 +55,9 @@ func firstOf[T any](all iter.Seq2[T, error]) (first T, err error) {
 // interceptWatches passes the client's watch streams through wrap.
 func interceptWatches(wrap func(context.Context, grpc.ClientStream) grpc.ClientStream) client.Option {
 	return client.WithDialOptions(grpc.WithChainStreamInterceptor(
-		func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
+			opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
 			stream, err := open(ctx, desc, cc, method, opts...)
 			if err != nil || method != pb.LockService_Watch_FullMethodName {
 				return stream, err
