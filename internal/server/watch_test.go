@@ -141,10 +141,11 @@ func TestFailoverEndsNoWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startFaulty(t)
 		w, writer := follow(t, f.Cluster[1]), connectTo(t, f.Cluster[1:])
+		before := w.calls.Load()
 		f.cut(f.Cluster[0])
 		w.check(t, grant(t, writer, "lock", 10*time.Second))
-		if calls := w.calls.Load(); calls != 1 {
-			t.Errorf("the client opened %d watches, want 1", calls)
+		if calls := w.calls.Load() - before; calls != 0 {
+			t.Errorf("the client opened %d watches during the failover, want 0", calls)
 		}
 	})
 }
