@@ -300,6 +300,43 @@ func TestHTTPAuthentication(t *testing.T) {
 	})
 }
 
+// TestEmptyBearerHeaderIsNoHeader checks that a header without a token, which generated clients send,
+// allows exactly what an anonymous caller may do.
+func TestEmptyBearerHeaderIsNoHeader(t *testing.T) {
+	withPolicy := func(policy string) func(*testing.T) *rig.Server {
+		return func(t *testing.T) *rig.Server { return rig.StartWithPolicy(t, policy, "ann", "op").Server }
+	}
+	for name, try := range map[string]struct {
+		start          func(*testing.T) *rig.Server
+		acquire, admin int // the statuses for an anonymous caller
+	}{
+		"no tokens":            {func(t *testing.T) *rig.Server { return rig.Start(t, rig.WithHTTP) }, 200, 200},
+		"tokens":               {withPolicy(rig.TwoRoles), 403, 403},
+		"tokens and anonymous": {withPolicy(rig.TwoRoles + "  - {role: a, principals: [anonymous]}\n"), 200, 403},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := try.start(t)
+				check := func(values []string, path, body string, want int) {
+					t.Helper()
+					got := r.DoHTTP(rig.Soon(t), path, body, func(r *http.Request) { r.Header["Authorization"] = values })
+					if got.Code != want {
+						t.Errorf("%s with %q = %d %.200s, want %d", path, values, got.Code, got.Body, want)
+					}
+				}
+				const acquire = `{"names":["a/1"],"ttl":"1m","mode":"shared"}`
+				for _, values := range [][]string{nil, {"Bearer "}, {"bearer"}, {""}, {"Bearer", "Bearer"}} {
+					check(values, "/v1/locks/acquire", acquire, try.acquire)
+					check(values, "/metrics", "", try.admin)
+				}
+				for _, values := range [][]string{{"Bearer", "Bearer wrong"}, {"Bearer \xff"}, {"Bearer \u00a0"}, {"Bearerx"}} {
+					check(values, "/v1/locks/acquire", acquire, 401)
+				}
+			})
+		})
+	}
+}
+
 // TestHTTPOverTLS checks that the HTTP and metrics ports use the gRPC port's certificates.
 func TestHTTPOverTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -330,7 +367,14 @@ func TestHTTPOverTLS(t *testing.T) {
 		for _, version := range []string{"HTTP/1.1", "HTTP/2.0"} {
 			transport := &http.Transport{DialContext: s.Config.Dial, ForceAttemptHTTP2: version == "HTTP/2.0", TLSClientConfig: &tls.Config{RootCAs: shown.Roots, Certificates: []tls.Certificate{*shown.Pair}}}
 			client := http.Client{Transport: transport}
-			resp, err := client.Post("https://"+s.HTTPAddr().String()+"/v1/locks/acquire", "application/json", strings.NewReader(`{"names":["`+version+`"],"ttl":"1m"}`))
+			body := strings.NewReader(`{"names":["` + version + `"],"ttl":"1m"}`)
+			req, err := http.NewRequest(http.MethodPost, "https://"+s.HTTPAddr().String()+"/v1/locks/acquire", body)
+			if err != nil {
+				t.Fatal(err)
+			}
+			req.Header.Set("Content-Type", "application/json")
+			req.Header.Set("Authorization", "Bearer ") // must not hide the certificate
+			resp, err := client.Do(req)
 			if err != nil {
 				t.Fatal(err)
 			}
