@@ -87,7 +87,13 @@ func TestUnmarshalIsStrict(t *testing.T) {
 		`{}`:                                     "",
 		` {"names" : [ "\ud83d\ude00\ufffd" ]} `: "",
 		``:                                       "request: invalid JSON",
-		`[]`:                                     "request: must be an object",
+		`[{}]`:                                   "request: must be an object",
+		`[}`:                                     "request: invalid JSON",
+		`{"metadata":["k"]}`:                     "metadata: must be an object",
+		`{"names":{}}`:                           "names: must be a list",
+		`{"owner":[]}`:                           "owner: must be a string",
+		`{"ttl":[]}`:                             "ttl: must be a duration",
+		`{"waitForever":1}`:                      "wait_forever: must be true or false",
 		`null`:                                   "request: must be an object",
 		`{"names":["a"]`:                         "request: invalid JSON",
 		`{"names":["a"]} {}`:                     "request: must be one JSON object",
@@ -155,10 +161,26 @@ func TestUnmarshalIsLenient(t *testing.T) {
 		`{"ttl":30,"wait":0,"lockDelay":3600}`: `{"ttl":"30s","wait":"0s","lockDelay":"1h"}`,
 		`{"ttl":3e1,"wait":2.5E-1}`:            `{"ttl":"30s","wait":"250ms"}`,
 		`{"ttl":1.5}`:                          `{"ttl":"1.5s"}`,
+		`{"metadata":[ ],"ttl":1}`:             `{"ttl":"1s"}`,
+		`[]`:                                   `{}`,
 	} {
 		got, want := &pb.AcquireRequest{}, &pb.AcquireRequest{}
 		if err := cmp.Or(Unmarshal(t.Context(), []byte(text), got), Unmarshal(t.Context(), []byte(same), want)); err != nil || !proto.Equal(got, want) {
 			t.Errorf("%s: %v, %v, want %v", text, got, err, want)
+		}
+	}
+}
+
+func TestBooleansInQueries(t *testing.T) {
+	for text, want := range map[string]bool{"true": true, "True": true, "1": true, "false": false, "False": false, "0": false} {
+		r := &pb.ListRequest{}
+		if err := fromQuery("waiting="+text, r); err != nil || r.GetWaiting() != want {
+			t.Errorf("waiting=%s is read as %v, %v; want %v", text, r.GetWaiting(), err, want)
+		}
+	}
+	for _, text := range []string{"", "2", "yes"} {
+		if err := fromQuery("waiting="+text, &pb.ListRequest{}); err == nil {
+			t.Errorf("waiting=%s is accepted, want an error", text)
 		}
 	}
 }

@@ -7,9 +7,9 @@ import schemathesis
 def before_call(context, case, kwargs):
     if case.path == "/v1/locks/watch":
         end_watch(case)
+    if case.meta.generation.mode.is_negative:
+        invalidate_lenient(case)
     body = case.body
-    if isinstance(body, dict) and case.meta.generation.mode.is_negative:
-        invalidate_lenient(body)
     if case.path != "/v1/locks/acquire" or not isinstance(body, dict) or case.meta.generation.mode.is_negative:
         return
     body.pop("waitForever", None)  # nothing would release the lock
@@ -20,11 +20,19 @@ def before_call(context, case, kwargs):
         body["names"], body["ttl"] = ["abc"[len(str(body)) % 3]], "200ms"
 
 
-def invalidate_lenient(body):
-    """Invalidates values that the server accepts but the schema omits: null and bare seconds."""
-    for name, value in body.items():
-        if value is None or name in ("ttl", "wait", "lockDelay", "within") and isinstance(value, (int, float)):
-            body[name] = -1.5
+def invalidate_lenient(case):
+    """Invalidates values that the server accepts but the schema omits: null, bare seconds, [] for an object, and 1 for true."""
+    if case.body == []:
+        case.body = [0]
+    for name, value in case.body.items() if isinstance(case.body, dict) else ():
+        is_seconds = name in ("ttl", "wait", "lockDelay", "within") and isinstance(value, (int, float))
+        is_empty_object = name in ("metadata", "outcome") and value == []
+        if value is None or is_seconds or is_empty_object:
+            case.body[name] = -1.5
+    for parameter in case.operation.query:
+        is_boolean = parameter.definition["schema"].get("type") == "boolean"
+        if is_boolean and str(case.query.get(parameter.name)) in ("0", "1"):
+            case.query[parameter.name] = "2"
 
 
 def end_watch(case):
