@@ -50,9 +50,11 @@ const (
 type LockServiceClient interface {
 	// Acquire acquires one or more locks atomically. It returns when they are
 	// granted, and otherwise fails immediately or after `wait` has elapsed. If a call
-	// ends without a response, retry it with the same request_id and a higher attempt
-	// to recover its queue position or hold, or send Abandon to give up. Canceling the
-	// call undoes the request only if it has no request_id or no attempt.
+	// ends without a response, retry it with the same request_id to recover its queue
+	// position or hold, or send Abandon to give up. Each retry restarts `wait`. Leave
+	// attempt unset, unless you renew the request while it waits. Over HTTP, closing the
+	// connection undoes only a request that has no request_id. Over gRPC, canceling the
+	// call undoes a request that has no request_id or no attempt.
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireResponse, error)
 	// Release releases a hold. It is safe to retry while the lease is live.
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
@@ -258,9 +260,11 @@ func (c *lockServiceClient) Expectations(ctx context.Context, in *ExpectationsRe
 type LockServiceServer interface {
 	// Acquire acquires one or more locks atomically. It returns when they are
 	// granted, and otherwise fails immediately or after `wait` has elapsed. If a call
-	// ends without a response, retry it with the same request_id and a higher attempt
-	// to recover its queue position or hold, or send Abandon to give up. Canceling the
-	// call undoes the request only if it has no request_id or no attempt.
+	// ends without a response, retry it with the same request_id to recover its queue
+	// position or hold, or send Abandon to give up. Each retry restarts `wait`. Leave
+	// attempt unset, unless you renew the request while it waits. Over HTTP, closing the
+	// connection undoes only a request that has no request_id. Over gRPC, canceling the
+	// call undoes a request that has no request_id or no attempt.
 	Acquire(context.Context, *AcquireRequest) (*AcquireResponse, error)
 	// Release releases a hold. It is safe to retry while the lease is live.
 	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
