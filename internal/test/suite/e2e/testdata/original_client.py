@@ -130,17 +130,17 @@ stub.CreateLock(pb.Lock(key="b"))
 again = stub.AcquireLock(pb.AcquireLockRequest(key="b", expires_in_seconds=30))
 check(again.acquired and again.clock == 1, "a deleted lock's clock is forgotten")
 
-# Twenty threads contend on one key for ten seconds; the server is killed and
+# Twenty threads contend on one key for a thousand grants; the server is killed and
 # restarted halfway through. A call interrupted by the restart has an unknown outcome.
 stub.CreateLock(pb.Lock(key="hot"))
 inside, guard, clocks, failures, cut = [0], threading.Lock(), [], [], [0]
-stop_at = time.time() + 10
+stop = threading.Event()
 
 
 def contend(number):
     channel = grpc.insecure_channel(address)
     mine = rpc.DistlockStub(channel)
-    while time.time() < stop_at:
+    while not stop.is_set():
         try:
             lock = mine.AcquireLock(pb.AcquireLockRequest(key="hot", expires_in_seconds=2), timeout=5)
         except grpc.RpcError as error:
@@ -176,16 +176,24 @@ def contend(number):
     channel.close()
 
 
-threads = [threading.Thread(target=contend, args=(n,)) for n in range(20)]
+def await_grants(count):
+    target, deadline = len(clocks) + count, time.time() + 120
+    while len(clocks) < target and not failures:
+        if time.time() > deadline:
+            failures.append("stuck after %d grants" % len(clocks))
+        time.sleep(0.05)
+
+
+threads = [threading.Thread(target=contend, args=(n,), daemon=True) for n in range(20)]
 for t in threads:
     t.start()
-time.sleep(4)
-before = len(clocks)
+await_grants(500)
 ask("restart")
+await_grants(500)
+stop.set()
 for t in threads:
     t.join()
 check(not failures, "; ".join(failures[:3]))
-check(before > 50 and len(clocks) > before + 50, "grants before and after the restart: %d, %d" % (before, len(clocks) - before))
 check(clocks == sorted(set(clocks)), "clocks strictly increase from holder to holder")
 check(stub.GetLock(pb.Lock(key="b")).clock == 1, "a lock outlives the restart")
 print("PASSED %d checks, %d grants by 20 threads, %d calls interrupted by the restart" % (checks, len(clocks), cut[0]), flush=True)
