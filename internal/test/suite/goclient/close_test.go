@@ -78,6 +78,11 @@ func TestCloseEndsWaitsAndHolds(t *testing.T) {
 				}
 			}
 			for _, l := range locks {
+				if first, second := l.Release(t.Context()), l.Release(t.Context()); !errors.Is(first, client.ErrClosed) || second != nil {
+					t.Errorf("%s: two releases after Close = %v, %v; want ErrClosed and nil", l.Name(), first, second)
+				}
+			}
+			for _, l := range locks {
 				if again, err := other.TryAcquire(t.Context(), l.Name()); err != nil {
 					t.Errorf("unary %v: %s after Close: %v", unary, l.Name(), err)
 				} else if again.Release(t.Context()) != nil {
