@@ -230,7 +230,8 @@ func BenchmarkMemory(b *testing.B) {
 
 func TestAnotherResourcesPassAdvisesFor(t *testing.T) {
 	_, err := fence.Next("daily.txt", 0, exclusive(7).For("reports"))
-	if !errors.Is(err, fence.ErrInvalidPass) || !strings.Contains(err.Error(), `it is for "reports"; if that lock guards this resource, present pass.For("daily.txt")`) {
+	const advice = `it is for "reports"; if that lock guards this resource, present pass.For("daily.txt")`
+	if !errors.Is(err, fence.ErrInvalidPass) || !strings.Contains(err.Error(), advice) {
 		t.Errorf("Next = %v, want ErrInvalidPass with both names and the advice", err)
 	}
 }

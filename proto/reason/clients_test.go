@@ -15,14 +15,14 @@ import (
 var clientReasons = strings.Fields(`
 	ADMISSION_LOST ANOTHER_RESOURCE CLOSED CONNECTION_IN_USE FLOOR_DAMAGED FLOOR_NOT_STORED INVALID_PASS ITEM_STUCK LIST_STUCK LOST
 	MISROUTED NO_PASS NO_STREAM NO_TEST_SERVER NO_TRANSACTION PASS_REQUIRED RECALLED RELEASED REPLACED STALE STREAM_REJECTED
-	UNAVAILABLE WORKER_FAILED WRITE_FAILED`)
+	TOKEN_REPLACED UNAVAILABLE WORKER_FAILED WRITE_FAILED`)
 
 // otherWords only look like reasons. The names of Python's constants are recognized without a list.
 var otherWords = regexp.MustCompile(`^(` + strings.Join([]string{
 	`(DISTLOCK|GRPC|OPTION|POSTGRES|SSL)_.*|CERT|FALSE|HOSTNAME|JDBC_URL|PATH|TRUE|WORKER`,                        // environment variables
 	`(CLOCK_(BOOT|MONO)|EAI_|ERR_|HPE_|MSG_|SIG).*|ENOTFOUND|HTTP|POST|RECORD_LAYER_FAILURE|WRONG_VERSION_NUMBER`, // the system and the network
 	`AUTOCOMMIT|BEGIN|COMMIT|FULL|ROLLBACK|SERIALIZABLE|SQL_ASCII`,                                                // SQL
-	`H?(DE|IN)CR(BY)?|LPUSH|SADD|WRONGTYPE`,                                                                       // Redis
+	`H?(DE|IN)CR(BY)?|LPUSH|SADD|SETUSER|WRONGTYPE`,                                                               // Redis
 	`ATOMIC_REQUESTS|ENGINE|HOST|NAME|PORT|USER`,                                                                  // Django
 	`INFO|SPIRE`, // test data
 }, "|") + `)$`)
@@ -33,7 +33,7 @@ var fileWords = map[string]string{
 	"original.py": "ABORTED ALREADY_EXISTS NOT_FOUND", // the original API has only codes
 	"scopes.py": "BEFORE_ASYNC_WITH BEFORE_WITH CACHE CALL EXTENDED_ARG GET_AWAITABLE LOAD_COMMON_CONSTANT LOAD_CONST LOAD_SPECIAL PUSH_NULL " +
 		"SEND SETUP_WITH YIELD_FROM",
-	"ReservedConnection.java": "OPEN", // pgJDBC's transaction state
+	"JdbcGuardTest.java": "FAILED IDLE OPEN", // pgJDBC's transaction states
 }
 
 var (

@@ -20,7 +20,7 @@ def descendants(kind: type) -> Iterator[type]:
 def example(kind: Any) -> Exception:
     if kind is distlock.LostError:
         return fresh_copy(distlock.LostError('lock "a"', "force-released", "ann", "stuck"))
-    return kind("failed", "REASON", pb.Problem(field="ttl")) if issubclass(kind, distlock.DistlockError) else kind("failed")
+    return kind("failed", "INTERNAL", pb.Problem(field="ttl")) if issubclass(kind, distlock.DistlockError) else kind("failed")
 
 
 KINDS: List[type] = [*dict.fromkeys(descendants(distlock.DistlockError)), *(kind for kind in vars(exceptions).values() if isinstance(kind, type))]
