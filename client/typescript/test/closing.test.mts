@@ -70,7 +70,8 @@ file.describe("close", { concurrency: true }, () => {
     const [covering, scoped, empty] = [await client.lease(), await client.lease(), await client.lease()];
     await covering.acquire("covered");
     await assert.rejects(async () => {
-      await using _ = await scoped.acquire("scoped");
+      await using lock = await scoped.acquire("scoped");
+      lock.check();
       await client.close();
     }, ClosedError);
     await assert.rejects(covering[Symbol.asyncDispose](), ClosedError);

@@ -103,7 +103,7 @@ func TestSplitCluster(t *testing.T) {
 	guard, err := filefence.New(t.TempDir())
 	must(err)
 	write := func(ctx context.Context, lock *client.Lock) error {
-		return guard.Write(ctx, "ledger", lock.Pass(), filefence.Bytes([]byte("paid"), 0o600))
+		return guard.Write(ctx, "ledger", lock.Pass().For("ledger"), filefence.Bytes([]byte("paid"), 0o600))
 	}
 	bystander, err := oldClient.Acquire(ctx, "orders/1")
 	must(err)
