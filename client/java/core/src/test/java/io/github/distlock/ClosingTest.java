@@ -181,7 +181,7 @@ class ClosingTest {
     @Test
     void secondCloseWaitsForTheRelease() throws Exception {
         assertSecondCloseWaits("release", node -> node.acquire("twice", OPTIONS));
-        assertSecondCloseWaits("abandon", node -> {
+        assertSecondCloseWaits("revoke", node -> {
             Lease lease = node.lease(HOUR);
             lease.acquire("twice");
             return lease;

@@ -29,7 +29,12 @@ final class ConformanceReader {
                 return describe(start(client, name).next());
             }
             case "unwatch" -> started.get(name).close();
-            default -> prepared.put(name, command);
+            default -> {
+                prepared.put(name, command);
+                if (command.getString("do").equals("watch") && !command.has("from")) { // the others report their errors at the first next
+                    start(client, name);
+                }
+            }
         }
         return Map.of();
     }

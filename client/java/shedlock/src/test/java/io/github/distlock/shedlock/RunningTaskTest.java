@@ -240,7 +240,11 @@ class RunningTaskTest {
 
     /** Waits for a call on another thread, which an interrupt of this one does not affect. */
     private static <T> T inBackground(Callable<T> call) {
-        return CompletableFuture.supplyAsync(() -> assertDoesNotThrow(call::call)).join();
+        var result = CompletableFuture.supplyAsync(() -> assertDoesNotThrow(call::call));
+        while (!result.isDone()) { // join would clear the interrupt status while it waits
+            Thread.onSpinWait();
+        }
+        return result.join();
     }
 
     private void run(String name, LockingTaskExecutor.Task body) throws Throwable {
