@@ -72,7 +72,7 @@ func (l *loop) reserve(c *call) error {
 	switch cmd := c.cmd.(type) {
 	case *machine.GrantLease:
 		need.leases = 1
-	case *machine.Declare:
+	case *machine.Declare, *machine.Close:
 		need.locks = 1
 	case *machine.Acquire:
 		need.locks = int32(len(cmd.Names))
@@ -135,6 +135,10 @@ func (l *loop) withoutExisting(c *call, need usage) usage {
 		switch cmd := c.cmd.(type) {
 		case *machine.Declare:
 			if _, exists := s.Lock(cmd.Name); exists {
+				need.locks--
+			}
+		case *machine.Close:
+			if s.HasLock(cmd.Name) {
 				need.locks--
 			}
 		case *machine.Acquire:

@@ -76,7 +76,7 @@ func (c *caller) redactRefusal(r *lease.Refusal) *lease.Refusal {
 		}
 		// For its own token, the caller may learn whether the lock has been granted since.
 		own := r.Ended != nil && r.Ended.Principal == c.principal
-		out.Current, out.Last, out.GrantedSince = 0, 0, r.GrantedSince && own
+		out.Current, out.Last, out.GrantedSince, out.Slots = 0, 0, r.GrantedSince && own, nil
 	}
 	out.Explain = slices.Clone(r.Explain)
 	for i := range out.Explain {
@@ -120,7 +120,15 @@ func (c *caller) redactHandover(err error) error {
 func (c *caller) redactExplanation(e lease.Explanation) lease.Explanation {
 	out := lease.Explanation{Obstacles: slices.Clone(e.Obstacles)}
 	for i := range out.Obstacles {
-		c.redactObstacle(&out.Obstacles[i].Obstacle)
+		o := &out.Obstacles[i]
+		if c.rights.May(auth.Read, o.Name) {
+			continue
+		}
+		c.redactObstacle(&o.Obstacle)
+		o.Closures = slices.Clone(o.Closures)
+		for j := range o.Closures {
+			o.Closures[j].Closure = machine.Closure{Slot: o.Closures[j].Slot}
+		}
 	}
 	return out
 }
@@ -128,6 +136,7 @@ func (c *caller) redactExplanation(e lease.Explanation) lease.Explanation {
 func (c *caller) redactObstacle(o *machine.Obstacle) {
 	if !c.rights.May(auth.Read, o.Name) {
 		o.Holders, o.Ahead, o.Delays = nil, nil, slices.Clone(o.Delays)
+		o.Closures = make([]machine.Delay, len(o.Closures))
 		for i, d := range o.Delays {
 			o.Delays[i] = machine.Delay{MinHold: d.MinHold}
 		}

@@ -18,7 +18,7 @@ import (
 // textLimits gives the byte limits of string fields by field name. All other fields have the
 // same limit as lock names.
 var textLimits = map[protoreflect.Name]int{
-	"owner": lease.MaxText, "actor": lease.MaxText, "by": lease.MaxText,
+	"owner": lease.MaxText, "actor": lease.MaxText, "by": lease.MaxText, "slot": lease.MaxText,
 	"reason": lease.MaxReason, "metadata": lease.MaxMetadata,
 	"principal":  maxPrincipal,
 	"page_token": 1 << 10, // a base64 lock name, with headroom
@@ -50,7 +50,7 @@ func checkText(req any) error {
 			})
 		case f.Kind() != protoreflect.StringKind:
 		case f.IsList():
-			field = "name" // lock names are the only repeated string field
+			field = strings.TrimSuffix(field, "s") // the limit is that of each name or slot
 			for i, list := 0, m.Get(f).List(); i < list.Len(); i++ {
 				longest = max(longest, len(list.Get(i).String()))
 			}
@@ -77,6 +77,8 @@ func (c *caller) checkNames(op lease.Operation) error {
 		}
 	case *lease.DeclareRequest:
 		return c.checkName(op.Name)
+	case *lease.CloseRequest:
+		return c.checkName(op.Name)
 	}
 	return nil
 }
@@ -90,7 +92,7 @@ func (c *caller) checkName(name string) error {
 		return &lease.NotLeaderError{Hint: s.Hint}
 	}
 	k, _, err := c.gate.m.StaleLock(name)
-	exists := k.Declared || k.HolderCount > 0 || k.WaiterCount > 0 || len(k.Delays) > 0
+	exists := k.Declared || k.HolderCount > 0 || k.WaiterCount > 0 || len(k.Delays) > 0 || len(k.Closures) > 0
 	if err != nil || exists {
 		return err
 	}

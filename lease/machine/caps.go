@@ -4,7 +4,7 @@ package machine
 type Caps struct {
 	Leases  uint32 // including implicit leases
 	Waiters uint32 // waiting requests
-	// Locks counts each lock of a hold or a waiting request, and each minimum hold time. (Level 14.)
+	// Locks counts each lock of a hold or a waiting request, and each minimum hold time and closure. (Level 14.)
 	Locks uint32
 }
 

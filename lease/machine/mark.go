@@ -18,9 +18,9 @@ func (m *Machine) recordMarks(c *Mark, term uint64) Result {
 		}
 	}
 	for _, k := range c.Delays {
-		if d, ok := m.delays.Get(delayEntry{k.Name, Delay{ID: k.Delay}}); ok {
+		if d, ok := m.findDelay(k.Name, k.Delay); ok {
 			d.Left = max(k.Left, 1)
-			m.delays.Set(d)
+			m.tableOf(&d.Delay).Set(d)
 		}
 	}
 	for _, k := range c.Recalls {

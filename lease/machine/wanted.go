@@ -93,7 +93,7 @@ func (m *state) leftoversOn(name string, n int) (left leftovers) {
 		if isLeftover {
 			left.list = append(left.list, a)
 		}
-		blocksTheRest := !isLeftover && a.mode == Exclusive
+		blocksTheRest := !isLeftover && a.mode == Exclusive && !m.isBarred(a)
 		if blocksTheRest || left.examined == n {
 			break
 		}
@@ -110,9 +110,9 @@ func (m *state) leftoversOn(name string, n int) (left leftovers) {
 	return left
 }
 
-// isOnlyLeftovers reports whether an Acquire will free all holders and waiters of a lock, and find no lock-delay.
+// isOnlyLeftovers reports whether an Acquire will free all holders and waiters of a lock, and find no delay.
 func (m *state) isOnlyLeftovers(name string, k *lock) bool {
-	if k == nil || k.delays > 0 || k.holders+k.waiters > minFreedOnDemand || !m.level.freesWantedFirst() {
+	if k == nil || k.delays > 0 || k.closures > 0 || k.holders+k.waiters > minFreedOnDemand || !m.level.freesWantedFirst() {
 		return false
 	}
 	left := m.leftoversOn(name, minSearched)

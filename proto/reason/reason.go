@@ -49,6 +49,7 @@ const (
 	LockNotDeclared    = "LOCK_NOT_DECLARED"
 	LogFailed          = "LOG_FAILED"
 	Membership         = "MEMBERSHIP"
+	NotClosed          = "NOT_CLOSED"
 	NotHeld            = "NOT_HELD"
 	NotLeader          = "NOT_LEADER"
 	NotOwner           = "NOT_OWNER"
@@ -96,6 +97,7 @@ var table = map[string]struct {
 	Deadlock:           {codes.Aborted, Final},
 	RevisionDisagrees:  {codes.Aborted, Final},
 	LeaseEnded:         {codes.FailedPrecondition, Final},
+	NotClosed:          {codes.FailedPrecondition, Final},
 	NotHeld:            {codes.FailedPrecondition, Final},
 	RequestEnded:       {codes.FailedPrecondition, Final},
 	LimitDisagrees:     {codes.FailedPrecondition, Final},

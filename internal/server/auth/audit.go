@@ -44,6 +44,10 @@ type Event struct {
 	Note      string    `json:"note,omitempty"`   // unverified text supplied by the caller
 	// ReasonGiven is the caller's reason for a break or a recall.
 	ReasonGiven string `json:"reasonGiven,omitempty"`
+	// Action is "close" or "open" for those uses of force, which may name a Slot. A closure has a Duration.
+	Action   string `json:"action,omitempty"`
+	Slot     string `json:"slot,omitempty"`
+	Duration string `json:"duration,omitempty"`
 	// Issuer and Check are those of a rejected JWT's AuthError.
 	Issuer string `json:"issuer,omitempty"`
 	Check  string `json:"check,omitempty"`
@@ -155,7 +159,7 @@ func (a *Audit) Record(e Event) {
 	if a == nil {
 		return
 	}
-	for _, text := range []*string{&e.Principal, &e.Name, &e.Member, &e.Reason, &e.From, &e.Note, &e.ReasonGiven} {
+	for _, text := range []*string{&e.Principal, &e.Name, &e.Member, &e.Reason, &e.From, &e.Note, &e.ReasonGiven, &e.Slot} {
 		if len(*text) > maxText {
 			*text = strings.ToValidUTF8((*text)[:maxText-len("…")], "") + "…"
 		}
@@ -382,7 +386,7 @@ func (e Event) fields() []zap.Field {
 	fields := []zap.Field{zap.Time("at", e.Time), zap.String("principal", e.Principal), zap.String("outcome", e.Outcome)}
 	for _, f := range []struct{ key, value string }{
 		{"verb", e.Verb}, {"name", e.Name}, {"member", e.Member}, {"reason", e.Reason}, {"from", e.From}, {"note", e.Note}, {"reasonGiven", e.ReasonGiven},
-		{"issuer", e.Issuer}, {"check", e.Check},
+		{"action", e.Action}, {"slot", e.Slot}, {"duration", e.Duration}, {"issuer", e.Issuer}, {"check", e.Check},
 	} {
 		if f.value != "" {
 			fields = append(fields, zap.String(f.key, f.value))

@@ -130,6 +130,11 @@ func codeChunk(chunk *[]machine.Event) func(*coder) {
 		for i := 0; i < len(*chunk) && c.hasMore(); i++ { // after the list, where earlier releases ignore them
 			codeOutcome(c, &(*chunk)[i].Outcome)
 		}
+		for i := 0; i < len(*chunk) && c.hasMore(); i++ {
+			if d := (*chunk)[i].Delay; d != nil {
+				codeClosure(c, &d.Closure)
+			}
+		}
 	}
 }
 

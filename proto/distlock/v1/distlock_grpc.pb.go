@@ -34,6 +34,8 @@ const (
 	LockService_List_FullMethodName         = "/distlock.v1.LockService/List"
 	LockService_CheckToken_FullMethodName   = "/distlock.v1.LockService/CheckToken"
 	LockService_ForceRelease_FullMethodName = "/distlock.v1.LockService/ForceRelease"
+	LockService_Close_FullMethodName        = "/distlock.v1.LockService/Close"
+	LockService_Open_FullMethodName         = "/distlock.v1.LockService/Open"
 	LockService_SetMetadata_FullMethodName  = "/distlock.v1.LockService/SetMetadata"
 	LockService_Recall_FullMethodName       = "/distlock.v1.LockService/Recall"
 	LockService_Watch_FullMethodName        = "/distlock.v1.LockService/Watch"
@@ -74,6 +76,14 @@ type LockServiceClient interface {
 	CheckToken(ctx context.Context, in *CheckTokenRequest, opts ...grpc.CallOption) (*CheckTokenResponse, error)
 	// ForceRelease lets an operator break a hold.
 	ForceRelease(ctx context.Context, in *ForceReleaseRequest, opts ...grpc.CallOption) (*ForceReleaseResponse, error)
+	// Close keeps a lock, or one of its slots, from being granted for a time. Holders finish,
+	// and waiters keep their positions. A second call replaces the time and the reason.
+	// Requires feature level 17.
+	Close(ctx context.Context, in *CloseRequest, opts ...grpc.CallOption) (*CloseResponse, error)
+	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
+	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
+	// A retry could end both a closure and a minimum hold time. Requires feature level 17.
+	Open(ctx context.Context, in *OpenRequest, opts ...grpc.CallOption) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*SetMetadataResponse, error)
 	// Recall asks a lock's holders to release it, along with any other locks in the
@@ -183,6 +193,26 @@ func (c *lockServiceClient) ForceRelease(ctx context.Context, in *ForceReleaseRe
 	return out, nil
 }
 
+func (c *lockServiceClient) Close(ctx context.Context, in *CloseRequest, opts ...grpc.CallOption) (*CloseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CloseResponse)
+	err := c.cc.Invoke(ctx, LockService_Close_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *lockServiceClient) Open(ctx context.Context, in *OpenRequest, opts ...grpc.CallOption) (*OpenResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OpenResponse)
+	err := c.cc.Invoke(ctx, LockService_Open_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *lockServiceClient) SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*SetMetadataResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetMetadataResponse)
@@ -284,6 +314,14 @@ type LockServiceServer interface {
 	CheckToken(context.Context, *CheckTokenRequest) (*CheckTokenResponse, error)
 	// ForceRelease lets an operator break a hold.
 	ForceRelease(context.Context, *ForceReleaseRequest) (*ForceReleaseResponse, error)
+	// Close keeps a lock, or one of its slots, from being granted for a time. Holders finish,
+	// and waiters keep their positions. A second call replaces the time and the reason.
+	// Requires feature level 17.
+	Close(context.Context, *CloseRequest) (*CloseResponse, error)
+	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
+	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
+	// A retry could end both a closure and a minimum hold time. Requires feature level 17.
+	Open(context.Context, *OpenRequest) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(context.Context, *SetMetadataRequest) (*SetMetadataResponse, error)
 	// Recall asks a lock's holders to release it, along with any other locks in the
@@ -336,6 +374,12 @@ func (UnimplementedLockServiceServer) CheckToken(context.Context, *CheckTokenReq
 }
 func (UnimplementedLockServiceServer) ForceRelease(context.Context, *ForceReleaseRequest) (*ForceReleaseResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForceRelease not implemented")
+}
+func (UnimplementedLockServiceServer) Close(context.Context, *CloseRequest) (*CloseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Close not implemented")
+}
+func (UnimplementedLockServiceServer) Open(context.Context, *OpenRequest) (*OpenResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Open not implemented")
 }
 func (UnimplementedLockServiceServer) SetMetadata(context.Context, *SetMetadataRequest) (*SetMetadataResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetMetadata not implemented")
@@ -520,6 +564,42 @@ func _LockService_ForceRelease_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LockService_Close_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CloseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LockServiceServer).Close(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LockService_Close_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LockServiceServer).Close(ctx, req.(*CloseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _LockService_Open_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LockServiceServer).Open(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LockService_Open_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LockServiceServer).Open(ctx, req.(*OpenRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _LockService_SetMetadata_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetMetadataRequest)
 	if err := dec(in); err != nil {
@@ -659,6 +739,14 @@ var LockService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ForceRelease",
 			Handler:    _LockService_ForceRelease_Handler,
+		},
+		{
+			MethodName: "Close",
+			Handler:    _LockService_Close_Handler,
+		},
+		{
+			MethodName: "Open",
+			Handler:    _LockService_Open_Handler,
 		},
 		{
 			MethodName: "SetMetadata",

@@ -155,7 +155,8 @@ class BackupResponse(_message.Message):
     def __init__(self, chunk: _Optional[bytes] = ...) -> None: ...
 
 class Blocker(_message.Message):
-    __slots__ = ["delay_remaining", "holder_count", "limit", "min_hold_remaining", "name", "parties", "permits", "position", "reason"]
+    __slots__ = ["closures", "delay_remaining", "holder_count", "limit", "min_hold_remaining", "name", "parties", "permits", "position", "reason"]
+    CLOSURES_FIELD_NUMBER: _ClassVar[int]
     DELAY_REMAINING_FIELD_NUMBER: _ClassVar[int]
     HOLDER_COUNT_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
@@ -165,6 +166,7 @@ class Blocker(_message.Message):
     PERMITS_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    closures: _containers.RepeatedCompositeFieldContainer[Closure]
     delay_remaining: _duration_pb2.Duration
     holder_count: int
     limit: int
@@ -174,7 +176,7 @@ class Blocker(_message.Message):
     permits: int
     position: int
     reason: WaitReason
-    def __init__(self, name: _Optional[str] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., position: _Optional[int] = ..., parties: _Optional[_Iterable[int]] = ..., holder_count: _Optional[int] = ..., limit: _Optional[int] = ..., permits: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., position: _Optional[int] = ..., parties: _Optional[_Iterable[int]] = ..., holder_count: _Optional[int] = ..., limit: _Optional[int] = ..., permits: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., closures: _Optional[_Iterable[_Union[Closure, _Mapping]]] = ...) -> None: ...
 
 class CapReached(_message.Message):
     __slots__ = ["cap", "most", "owners", "principal", "refused", "used"]
@@ -230,6 +232,54 @@ class CheckTokenResponse(_message.Message):
     live: bool
     recall: Recall
     def __init__(self, live: bool = ..., current_token: _Optional[int] = ..., last_token: _Optional[int] = ..., floor: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ...) -> None: ...
+
+class CloseRequest(_message.Message):
+    __slots__ = ["by", "duration", "name", "reason", "slot", "slots"]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    DURATION_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    by: str
+    duration: _duration_pb2.Duration
+    name: str
+    reason: str
+    slot: str
+    slots: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ..., slot: _Optional[str] = ..., slots: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class CloseResponse(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
+
+class ClosedSlot(_message.Message):
+    __slots__ = ["name", "number"]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    number: int
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
+
+class Closure(_message.Message):
+    __slots__ = ["by", "min_hold", "principal", "reason", "remaining", "since", "slot", "until"]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    MIN_HOLD_FIELD_NUMBER: _ClassVar[int]
+    PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    by: str
+    min_hold: bool
+    principal: str
+    reason: str
+    remaining: _duration_pb2.Duration
+    since: _timestamp_pb2.Timestamp
+    slot: ClosedSlot
+    until: _timestamp_pb2.Timestamp
+    def __init__(self, by: _Optional[str] = ..., principal: _Optional[str] = ..., reason: _Optional[str] = ..., slot: _Optional[_Union[ClosedSlot, _Mapping]] = ..., min_hold: bool = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Consumer(_message.Message):
     __slots__ = ["address", "of", "owner", "owner_is_prefix", "principal", "used"]
@@ -366,12 +416,13 @@ class Disk(_message.Message):
     def __init__(self, free_bytes: _Optional[int] = ..., total_bytes: _Optional[int] = ..., sync_median: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., sync_p99: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., syncs: _Optional[int] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ["by", "by_principal", "cause", "delay", "floor", "handed_over_by", "kind", "lease_id", "mode", "name", "outcome", "owner", "principal", "reason", "revision", "time", "token", "within"]
+    __slots__ = ["by", "by_principal", "cause", "closure", "delay", "floor", "handed_over_by", "kind", "lease_id", "mode", "name", "outcome", "owner", "principal", "reason", "revision", "time", "token", "within"]
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = []
     BY_FIELD_NUMBER: _ClassVar[int]
     BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
+    CLOSURE_FIELD_NUMBER: _ClassVar[int]
     DELAY_FIELD_NUMBER: _ClassVar[int]
     FLOOR_FIELD_NUMBER: _ClassVar[int]
     HANDED_OVER_BY_FIELD_NUMBER: _ClassVar[int]
@@ -401,6 +452,7 @@ class Event(_message.Message):
     by: str
     by_principal: str
     cause: EndCause
+    closure: Closure
     delay: _duration_pb2.Duration
     floor: int
     handed_over_by: int
@@ -416,7 +468,7 @@ class Event(_message.Message):
     time: _timestamp_pb2.Timestamp
     token: int
     within: _duration_pb2.Duration
-    def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ..., kind: _Optional[_Union[Event.Kind, str]] = ..., name: _Optional[str] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., token: _Optional[int] = ..., floor: _Optional[int] = ..., mode: _Optional[_Union[Mode, str]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., within: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., outcome: _Optional[_Union[Outcome, _Mapping]] = ..., closure: _Optional[_Union[Closure, _Mapping]] = ...) -> None: ...
 
 class ExpectationsRequest(_message.Message):
     __slots__ = []
@@ -596,11 +648,12 @@ class HeldLock(_message.Message):
     def __init__(self, name: _Optional[str] = ..., floor: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class HistoryClosedPeriod(_message.Message):
-    __slots__ = ["by", "by_principal", "cause", "closed_at", "end_unknown", "ended_at", "hold_at_least", "lease_id", "name", "owner", "principal", "reason", "token"]
+    __slots__ = ["by", "by_principal", "cause", "closed_at", "closure", "end_unknown", "ended_at", "hold_at_least", "lease_id", "name", "owner", "principal", "reason", "token"]
     BY_FIELD_NUMBER: _ClassVar[int]
     BY_PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     CLOSED_AT_FIELD_NUMBER: _ClassVar[int]
+    CLOSURE_FIELD_NUMBER: _ClassVar[int]
     ENDED_AT_FIELD_NUMBER: _ClassVar[int]
     END_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     HOLD_AT_LEAST_FIELD_NUMBER: _ClassVar[int]
@@ -614,6 +667,7 @@ class HistoryClosedPeriod(_message.Message):
     by_principal: str
     cause: EndCause
     closed_at: _timestamp_pb2.Timestamp
+    closure: Closure
     end_unknown: bool
     ended_at: _timestamp_pb2.Timestamp
     hold_at_least: _duration_pb2.Duration
@@ -623,7 +677,7 @@ class HistoryClosedPeriod(_message.Message):
     principal: str
     reason: str
     token: int
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., closed_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., closed_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., ended_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., cause: _Optional[_Union[EndCause, str]] = ..., by: _Optional[str] = ..., by_principal: _Optional[str] = ..., reason: _Optional[str] = ..., end_unknown: bool = ..., closure: _Optional[_Union[Closure, _Mapping]] = ...) -> None: ...
 
 class HistoryEntry(_message.Message):
     __slots__ = ["by", "by_principal", "cause", "counted", "end_unknown", "ended_at", "granted_at", "handed_over_by", "lease_id", "mode", "name", "outcome", "owner", "principal", "queued_at", "reason", "recall", "slots", "token", "waited", "waited_for"]
@@ -1002,8 +1056,9 @@ class ListResponse(_message.Message):
     def __init__(self, locks: _Optional[_Iterable[_Union[Lock, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Lock(_message.Message):
-    __slots__ = ["clock", "declared", "delay_remaining", "grace", "holder_count", "holders", "last_token", "limit", "min_hold_remaining", "name", "permits", "refusals", "waiter_count", "waiters"]
+    __slots__ = ["clock", "closures", "declared", "delay_remaining", "grace", "holder_count", "holders", "last_token", "limit", "min_hold_remaining", "name", "permits", "refusals", "waiter_count", "waiters"]
     CLOCK_FIELD_NUMBER: _ClassVar[int]
+    CLOSURES_FIELD_NUMBER: _ClassVar[int]
     DECLARED_FIELD_NUMBER: _ClassVar[int]
     DELAY_REMAINING_FIELD_NUMBER: _ClassVar[int]
     GRACE_FIELD_NUMBER: _ClassVar[int]
@@ -1018,6 +1073,7 @@ class Lock(_message.Message):
     WAITERS_FIELD_NUMBER: _ClassVar[int]
     WAITER_COUNT_FIELD_NUMBER: _ClassVar[int]
     clock: int
+    closures: _containers.RepeatedCompositeFieldContainer[Closure]
     declared: bool
     delay_remaining: _duration_pb2.Duration
     grace: bool
@@ -1031,7 +1087,7 @@ class Lock(_message.Message):
     refusals: Refusals
     waiter_count: int
     waiters: _containers.RepeatedCompositeFieldContainer[Waiter]
-    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., waiter_count: _Optional[int] = ..., limit: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., declared: bool = ..., clock: _Optional[int] = ..., last_token: _Optional[int] = ..., holder_count: _Optional[int] = ..., permits: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., refusals: _Optional[_Union[Refusals, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., waiter_count: _Optional[int] = ..., limit: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., declared: bool = ..., clock: _Optional[int] = ..., last_token: _Optional[int] = ..., holder_count: _Optional[int] = ..., permits: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., refusals: _Optional[_Union[Refusals, _Mapping]] = ..., closures: _Optional[_Iterable[_Union[Closure, _Mapping]]] = ...) -> None: ...
 
 class Loss(_message.Message):
     __slots__ = ["by", "by_principal", "cause", "lease_id", "reason", "token"]
@@ -1078,8 +1134,9 @@ class Member(_message.Message):
     def __init__(self, id: _Optional[str] = ..., client_address: _Optional[str] = ..., peer_address: _Optional[str] = ..., role: _Optional[str] = ..., leader: bool = ..., healthy: bool = ..., applied_index: _Optional[int] = ..., incarnation: _Optional[str] = ..., version: _Optional[str] = ..., policy: _Optional[str] = ..., sync_time: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., trouble: _Optional[str] = ...) -> None: ...
 
 class Obstacle(_message.Message):
-    __slots__ = ["ahead", "delay_remaining", "grace", "holder_count", "holders", "limit", "min_hold_remaining", "name", "position"]
+    __slots__ = ["ahead", "closures", "delay_remaining", "grace", "holder_count", "holders", "limit", "min_hold_remaining", "name", "position"]
     AHEAD_FIELD_NUMBER: _ClassVar[int]
+    CLOSURES_FIELD_NUMBER: _ClassVar[int]
     DELAY_REMAINING_FIELD_NUMBER: _ClassVar[int]
     GRACE_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
@@ -1089,6 +1146,7 @@ class Obstacle(_message.Message):
     NAME_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     ahead: _containers.RepeatedCompositeFieldContainer[Waiter]
+    closures: _containers.RepeatedCompositeFieldContainer[Closure]
     delay_remaining: _duration_pb2.Duration
     grace: bool
     holder_count: int
@@ -1097,7 +1155,23 @@ class Obstacle(_message.Message):
     min_hold_remaining: _duration_pb2.Duration
     name: str
     position: int
-    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., closures: _Optional[_Iterable[_Union[Closure, _Mapping]]] = ...) -> None: ...
+
+class OpenRequest(_message.Message):
+    __slots__ = ["by", "name", "reason", "slot"]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    by: str
+    name: str
+    reason: str
+    slot: str
+    def __init__(self, name: _Optional[str] = ..., slot: _Optional[str] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class OpenResponse(_message.Message):
+    __slots__ = []
+    def __init__(self) -> None: ...
 
 class Outcome(_message.Message):
     __slots__ = ["detail", "succeeded"]
