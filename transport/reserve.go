@@ -133,6 +133,10 @@ func lockBytes(k *lease.LockInfo) int64 {
 		w := &k.Waiters[i]
 		n += protoBytes + len(w.Owner) + len(w.Actor) + len(w.Principal) + metadataBytes(w.Metadata)
 	}
+	for i := range k.Closures {
+		c := &k.Closures[i]
+		n += 2*protoBytes + len(c.By) + len(c.Principal) + len(c.Reason) + len(c.Slot.Label())
+	}
 	return int64(n)
 }
 
