@@ -955,7 +955,7 @@ class KeepAliveResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[KeepAliveResponse.Result, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[KeepAliveResponse.Request, _Mapping]]] = ..., cluster_id: _Optional[str] = ...) -> None: ...
 
 class Lease(_message.Message):
-    __slots__ = ["granted_at", "hold_count", "holds", "lease_id", "metadata", "own", "owner", "principal", "remaining", "ttl", "waiting_count", "waiting_for"]
+    __slots__ = ["expires_at", "granted_at", "hold_count", "holds", "lease_id", "metadata", "own", "owner", "principal", "recalls", "remaining", "ttl", "waiting_count", "waiting_for"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -963,6 +963,7 @@ class Lease(_message.Message):
         key: str
         value: str
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    EXPIRES_AT_FIELD_NUMBER: _ClassVar[int]
     GRANTED_AT_FIELD_NUMBER: _ClassVar[int]
     HOLDS_FIELD_NUMBER: _ClassVar[int]
     HOLD_COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -971,10 +972,12 @@ class Lease(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     OWN_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
+    RECALLS_FIELD_NUMBER: _ClassVar[int]
     REMAINING_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     WAITING_COUNT_FIELD_NUMBER: _ClassVar[int]
     WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    expires_at: _timestamp_pb2.Timestamp
     granted_at: _timestamp_pb2.Timestamp
     hold_count: int
     holds: _containers.RepeatedCompositeFieldContainer[Hold]
@@ -983,11 +986,12 @@ class Lease(_message.Message):
     own: bool
     owner: str
     principal: str
+    recalls: _containers.RepeatedCompositeFieldContainer[Recall]
     remaining: _duration_pb2.Duration
     ttl: _duration_pb2.Duration
     waiting_count: int
     waiting_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, lease_id: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., owner: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., holds: _Optional[_Iterable[_Union[Hold, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., own: bool = ..., hold_count: _Optional[int] = ..., waiting_count: _Optional[int] = ..., principal: _Optional[str] = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., owner: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., granted_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., holds: _Optional[_Iterable[_Union[Hold, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., own: bool = ..., hold_count: _Optional[int] = ..., waiting_count: _Optional[int] = ..., principal: _Optional[str] = ..., recalls: _Optional[_Iterable[_Union[Recall, _Mapping]]] = ..., expires_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Link(_message.Message):
     __slots__ = ["actor", "lease_id", "name"]
