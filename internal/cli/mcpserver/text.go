@@ -76,7 +76,7 @@ func describeLock(k client.LockInfo, actor string) string {
 			continue
 		}
 		parts = append(parts, fmt.Sprintf("held by %s since %s (%v ago)%s", owner, h.Since.UTC().Format(time.RFC3339),
-			max(time.Since(h.Since), 0).Round(time.Second), optional(", reason ", h.Metadata[reasonKey])))
+			max(time.Since(h.Since), 0).Round(time.Second), optional(", reason ", h.Metadata[reasonKey])+describeEnd(h)))
 	}
 	switch more := k.HolderCount - len(parts); {
 	case more > 0:
@@ -98,6 +98,17 @@ func describeLock(k client.LockInfo, actor string) string {
 		parts = append(parts, fmt.Sprintf("%d waiting", k.WaiterCount))
 	}
 	return quoteNames(k.Name) + ": " + strings.Join(parts, "; ")
+}
+
+// describeEnd returns a clause about the recall or the maximum hold time that ends a hold, or "".
+func describeEnd(h client.Holder) string {
+	switch {
+	case h.Recall != nil:
+		return fmt.Sprintf(", recalled%s with %v left", optional(" by ", h.Recall.By), h.Recall.Remaining.Truncate(time.Second))
+	case h.HoldAtMost > 0:
+		return fmt.Sprintf(", ends within %v", h.HoldRemaining.Truncate(time.Second))
+	}
+	return ""
 }
 
 func describeRecall(recall client.Recall, names ...string) string {
