@@ -12,20 +12,18 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/rig"
 )
 
-// docsScript returns with_lock.sh from docs/recipes.md, changed to renew every two seconds.
+// docsScript returns docs/examples/with_lock.sh, changed to renew every two seconds.
 func docsScript(t *testing.T) string {
 	t.Helper()
-	docs, err := os.ReadFile("../../../../docs/recipes.md")
+	script, err := os.ReadFile("../../../../docs/examples/with_lock.sh")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, script, _ := strings.Cut(string(docs), "```sh with_lock.sh\n")
-	script, _, _ = strings.Cut(script, "```")
-	const renewalWait = "while sleep 10 "
-	if !strings.Contains(script, renewalWait) {
-		t.Fatalf("the script in docs/recipes.md has no %q:\n%s", renewalWait, script)
+	const renewalWait = "wl_renew_every=10"
+	if !strings.Contains(string(script), renewalWait) {
+		t.Fatalf("with_lock.sh has no %q:\n%s", renewalWait, script)
 	}
-	return strings.Replace(script, renewalWait, "while sleep 2 ", 1)
+	return strings.Replace(string(script), renewalWait, "wl_renew_every=2", 1)
 }
 
 // TestDocsScriptDetectsAnotherCluster checks that when a different cluster responds, the script
