@@ -143,6 +143,9 @@ func lockBytes(k *lease.LockInfo) int64 {
 // leaseBytes estimates the memory of a lease in a response.
 func leaseBytes(l *lease.LeaseInfo) int64 {
 	n := protoBytes + metadataBytes(l.Metadata)
+	for i := range l.Recalls {
+		n += protoBytes + len(l.Recalls[i].By) + len(l.Recalls[i].ByPrincipal) + len(l.Recalls[i].Reason)
+	}
 	for _, h := range l.Holds {
 		for i, k := range h.Locks {
 			n += protoBytes + len(k.Name) + 4*len(h.Options.SlotsOf(i))

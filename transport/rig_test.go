@@ -78,7 +78,7 @@ func (v *view) Select(_ lease.LockFilter, from string, limit int) (list []lease.
 	return list, last, more
 }
 
-func (v *view) ClosingGrant(string) *machine.Grant { return nil }
+func (v *view) EachCloser(string, func(owner, principal string) bool) {}
 
 func (v *view) EachParty(name string, fn func(machine.Party) bool) { v.m.parties(name, fn) }
 

@@ -186,7 +186,7 @@ func withLongText(t *testing.T, d protoreflect.MessageDescriptor) map[string]pro
 		case f.IsMap():
 			m.Mutable(f).Map().Set(protoreflect.ValueOfString("k").MapKey(), long)
 		case f.Kind() == protoreflect.StringKind && f.IsList():
-			name = "name"
+			name = strings.TrimSuffix(name, "s")
 			m.Mutable(f).List().Append(long)
 		case f.Kind() == protoreflect.StringKind:
 			m.Set(f, long)
