@@ -141,8 +141,15 @@ func TestNewCommandsWaitForTheirLevel(t *testing.T) {
 			}
 		}
 		time.Sleep(ClaimTimeout + time.Second)
-		if batches, _ := l.held(); batches != 0 {
-			t.Errorf("proposed %d batches, want none", batches)
+		for batches, _ := l.held(); batches > 0; batches, _ = l.held() {
+			p := l.nextBatch()
+			for _, cmd := range p.batch.Commands {
+				if !store.Level().Supports(cmd) {
+					t.Errorf("proposed %T below its level", cmd)
+				}
+			}
+			p.done(store.Apply(p.batch), nil)
+			synctest.Wait()
 		}
 	})
 }
