@@ -71,6 +71,11 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 	switch do {
 	case "outcome":
 		return o.outcome(name)
+	case "close":
+		return answer{}, o.close(name, args)
+	case "open":
+		_, err := o.locks.Open(o.ctx, &pb.OpenRequest{Name: name, Slot: slotOf(args)})
+		return answer{}, err
 	case "join":
 		return answer{}, o.join(division.Group(name), owner, args["items"].(string), args["wants"].(string))
 	case "crash":
@@ -79,6 +84,22 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 		return answer{}, nil
 	}
 	return o.useLock(do, name, args)
+}
+
+// close closes a lock or a slot for longer than the scenario lasts.
+func (o *otherClient) close(name string, args answer) error {
+	by, _ := args["by"].(string)
+	reason, _ := args["reason"].(string)
+	_, err := o.locks.Close(o.ctx, &pb.CloseRequest{Name: name, Slot: slotOf(args), Duration: durationpb.New(time.Hour), By: by, Reason: reason})
+	return err
+}
+
+// slotOf returns a command's slot, or "" for the whole lock.
+func slotOf(args answer) string {
+	if slot, ok := args["slot"]; ok {
+		return fmt.Sprint(slot)
+	}
+	return ""
 }
 
 // useLock executes a command that depends on a lock's state.

@@ -202,7 +202,7 @@ func value(text string) any {
 	return text
 }
 
-var expectation = regexp.MustCompile(`^(\w+)(=|<|>)(.*)$`)
+var expectation = regexp.MustCompile(`^(\w+)(=|<|>|~)(.*)$`)
 
 // check compares a response with the expectations.
 func (a answer) check(expected []string, fails bool) error {
@@ -216,7 +216,10 @@ func (a answer) check(expected []string, fails bool) error {
 		}
 		got, wanted := a[m[1]], value(m[3])
 		ok := fmt.Sprint(got) == fmt.Sprint(wanted)
-		if m[2] != "=" {
+		switch m[2] {
+		case "~":
+			ok = regexp.MustCompile(m[3]).MatchString(fmt.Sprint(got))
+		case "<", ">":
 			g, isNumber := got.(float64)
 			w := wanted.(float64)
 			ok = isNumber && (m[2] == "<" && g < w || m[2] == ">" && g > w)
