@@ -94,5 +94,9 @@ func (p *goProgram) history(ctx context.Context, c command) (answer, error) {
 	for _, e := range h.Entries {
 		entries = append(entries, fmt.Sprintf("%s:%s:%s:%s", e.Owner, e.Cause, e.By, e.Reason))
 	}
-	return answer{"entries": strings.Join(entries, ","), "truncated": !h.NextSince.IsZero()}, err
+	var closed []string
+	for _, period := range h.ClosedPeriods {
+		closed = append(closed, fmt.Sprintf("%s:%s:%s", period.Owner, period.Cause, cmp.Or(period.Closure, new(client.Closure)).Reason))
+	}
+	return answer{"entries": strings.Join(entries, ","), "closed": strings.Join(closed, ","), "truncated": !h.NextSince.IsZero()}, err
 }

@@ -280,7 +280,9 @@ def describe_locks(locks: Iterable[pb.Lock]) -> Answer:
 
 
 def describe_history(history: distlock.History) -> Answer:
-    return {"entries": ",".join(f"{e.owner}:{e.cause}:{e.by}:{e.reason}" for e in history.entries), "truncated": history.truncated}
+    entries = ",".join(f"{e.owner}:{e.cause}:{e.by}:{e.reason}" for e in history.entries)
+    closed = ",".join(f"{p.owner}:{p.cause}:{p.closure.reason if p.closure else ''}" for p in history.closed_periods)
+    return {"entries": entries, "closed": closed, "truncated": history.truncated}
 
 
 def describe_element(element: Any) -> Answer:

@@ -122,8 +122,9 @@ async function list(client: Distlock, { name, owner }: Command): Promise<object>
 }
 
 async function history(client: Distlock, { name, limit }: Command): Promise<object> {
-  const { entries, truncated } = await client.history(name, { limit });
-  return { entries: entries.map(({ owner, cause, by, reason }) => `${owner}:${cause}:${by}:${reason}`).join(), truncated };
+  const { entries, closedPeriods, truncated } = await client.history(name, { limit });
+  const closed = closedPeriods?.map(({ owner, cause, closure }) => `${owner}:${cause}:${closure?.reason ?? ""}`).join();
+  return { entries: entries.map(({ owner, cause, by, reason }) => `${owner}:${cause}:${by}:${reason}`).join(), closed, truncated };
 }
 
 /** Creates a watch or an observer, which only next commands read. */

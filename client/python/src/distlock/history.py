@@ -71,6 +71,34 @@ class HistoryEntry:
 
 
 @dataclass(frozen=True)
+class HistoryClosure:
+    """An operator's closure of a lock or a slot."""
+
+    by: str
+    reason: str
+    slot: Optional[int]  # None for the whole lock
+    slot_name: str  # "" if the slots have no names
+
+
+@dataclass(frozen=True)
+class HistoryClosedPeriod:
+    """A period in which a lock or a slot was closed."""
+
+    name: str
+    token: int  # of the grant with the minimum hold time, or 0
+    owner: str  # of that grant, or the closure's operator
+    principal: str
+    closed_at: datetime
+    ended_at: Optional[datetime]  # None while the lock is closed
+    hold_at_least: timedelta  # the minimum hold time, or the closure's duration
+    cause: str  # "expired", "force-released" if an operator ended it, or "released" if the grant was unused or another closure replaced it
+    by: str  # who ended it early
+    reason: str  # why it ended early
+    end_unknown: bool  # the lock was still closed when a gap began at ended_at
+    closure: Optional[HistoryClosure]  # None for a minimum hold time
+
+
+@dataclass(frozen=True)
 class HistoryGap:
     """A period for which entries may be missing."""
 
@@ -89,6 +117,7 @@ class History:
     since: datetime  # how far back the history reaches
     node_id: str  # the member that sent the last page
     truncated: bool  # more than limit entries matched
+    closed_periods: Tuple[HistoryClosedPeriod, ...] = ()  # in the order of the entries; they do not count toward limit
 
 
 async def read_period(core: Core, name: str, since: Optional[When], until: Optional[When], limit: Optional[int], stale: bool) -> History:
@@ -115,14 +144,16 @@ async def _read(core: Core, request: pb.HistoryRequest, limit: Optional[int], st
         limit = validate.count("limit", limit, least=1)
     request.consistency = pb.CONSISTENCY_STALE if stale else pb.CONSISTENCY_LINEARIZABLE
     entries: List[HistoryEntry] = []
+    closed: List[HistoryClosedPeriod] = []
     gaps: Tuple[HistoryGap, ...] = ()
     while True:
         request.page_size = PAGE if limit is None else min(PAGE, limit - len(entries))
         page: pb.HistoryResponse = await core.call(request)
         entries.extend(map(_entry, page.entries))
+        closed.extend(map(_closed_period, page.closed_periods))
         gaps = _merge([*gaps, *map(_gap, page.gaps)])
         if not page.next_page_token or len(entries) == limit:
-            return History(tuple(entries), gaps, _time(page.since), page.node_id, truncated=bool(page.next_page_token))
+            return History(tuple(entries), gaps, _time(page.since), page.node_id, truncated=bool(page.next_page_token), closed_periods=tuple(closed))
         request.page_token = page.next_page_token
 
 
@@ -173,6 +204,27 @@ def _entry(entry: pb.HistoryEntry) -> HistoryEntry:
 
 def _recall(recall: pb.HistoryRecall) -> HistoryRecall:
     return HistoryRecall(_optional_time(recall, "at"), recall.by, recall.by_principal, recall.reason)
+
+
+def _closed_period(period: pb.HistoryClosedPeriod) -> HistoryClosedPeriod:
+    return HistoryClosedPeriod(
+        name=period.name,
+        token=period.token,
+        owner=period.owner,
+        principal=period.principal,
+        closed_at=_time(period.closed_at),
+        ended_at=_optional_time(period, "ended_at"),
+        hold_at_least=period.hold_at_least.ToTimedelta(),
+        cause=cause_name(period.cause) if period.cause else "",
+        by=period.by,
+        reason=period.reason,
+        end_unknown=period.end_unknown,
+        closure=_closure(period.closure) if period.HasField("closure") else None,
+    )
+
+
+def _closure(closure: pb.Closure) -> HistoryClosure:
+    return HistoryClosure(closure.by, closure.reason, closure.slot.number if closure.HasField("slot") else None, closure.slot.name)
 
 
 def _gap(gap: pb.HistoryGap) -> HistoryGap:

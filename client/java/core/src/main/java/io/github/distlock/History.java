@@ -1,5 +1,6 @@
 package io.github.distlock;
 
+import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Comparator;
@@ -15,8 +16,14 @@ import org.jspecify.annotations.Nullable;
  * @param gaps the periods for which entries may be missing, oldest first
  * @param since how far back the history reaches
  * @param truncated whether more entries matched than the limit
+ * @param closedPeriods in the order of the entries; they do not count toward the limit
  */
-public record History(List<Entry> entries, List<Gap> gaps, Instant since, boolean truncated) {
+public record History(List<Entry> entries, List<Gap> gaps, Instant since, boolean truncated, List<ClosedPeriod> closedPeriods) {
+    /** Creates a history without closed periods. */
+    public History(List<Entry> entries, List<Gap> gaps, Instant since, boolean truncated) {
+        this(entries, gaps, since, truncated, List.of());
+    }
+
     /**
      * One acquisition on one lock: its wait, its hold, or both. Text that does not apply is empty.
      *
@@ -51,8 +58,28 @@ public record History(List<Entry> entries, List<Gap> gaps, Instant since, boolea
      */
     public record Gap(Instant since, @Nullable Instant until, long counted, boolean clockStep) {}
 
+    /**
+     * A period in which a lock or a slot was closed. Text that does not apply is empty.
+     *
+     * @param name the name of the lock
+     * @param token the token of the grant with the minimum hold time, or 0
+     * @param owner the owner of that grant, or the closure's operator
+     * @param principal their authenticated identity
+     * @param closedAt when it began
+     * @param endedAt null while the lock is closed
+     * @param holdAtLeast the minimum hold time, or the closure's duration
+     * @param cause expired, force-released if an operator ended it, or released if the grant was unused or another closure replaced it
+     * @param by who ended it early
+     * @param reason why
+     * @param endUnknown whether the lock was still closed when a gap began at endedAt
+     * @param closure null for a minimum hold time
+     */
+    public record ClosedPeriod(String name, long token, String owner, String principal, Instant closedAt, @Nullable Instant endedAt,
+            Duration holdAtLeast, String cause, String by, String reason, boolean endUnknown, @Nullable Closure closure) {}
+
     static History read(Session session, HistoryOptions options) throws InterruptedException {
         List<Entry> entries = new ArrayList<>();
+        List<ClosedPeriod> closedPeriods = new ArrayList<>();
         Map<String, Gap> gaps = new LinkedHashMap<>();
         String pageToken = "";
         Json page;
@@ -60,24 +87,27 @@ public record History(List<Entry> entries, List<Gap> gaps, Instant since, boolea
             int pageSize = Math.min(Listing.PAGE_SIZE, options.limit - entries.size());
             page = Call.invokeAlone(session, "locks/history", options.with("pageSize", pageSize).with("pageToken", pageToken).fields).body();
             page.objects("entries").forEach(entry -> entries.add(entry(entry)));
+            page.objects("closedPeriods").forEach(period -> closedPeriods.add(closedPeriod(period)));
             for (Json json : page.objects("gaps")) { // every page repeats them, but they may have grown, or be another member's
-                Gap gap = new Gap(json.time("since"), timeOrNull(json, "until"), json.number("counted"), json.flag("clockStep"));
+                Gap gap = new Gap(json.time("since"), json.timeOrNull("until"), json.number("counted"), json.flag("clockStep"));
                 gaps.put(page.text("nodeId") + " " + gap.since + " " + (gap.counted > 0) + " " + gap.clockStep, gap);
             }
             pageToken = page.text("nextPageToken");
         } while (!pageToken.isEmpty() && entries.size() < options.limit);
         List<Gap> sorted = gaps.values().stream().sorted(Comparator.comparing(Gap::since)).toList();
-        return new History(List.copyOf(entries), sorted, page.time("since"), !pageToken.isEmpty());
+        return new History(List.copyOf(entries), sorted, page.time("since"), !pageToken.isEmpty(), List.copyOf(closedPeriods));
     }
 
     private static Entry entry(Json entry) {
         List<Long> waitedFor = entry.objects("waitedFor").stream().map(holder -> holder.number("token")).toList();
         return new Entry(entry.text("name"), entry.number("token"), entry.number("leaseId"), entry.text("owner"), entry.text("principal"),
-                entry.text("mode").equals("shared"), timeOrNull(entry, "queuedAt"), timeOrNull(entry, "grantedAt"), timeOrNull(entry, "endedAt"),
+                entry.text("mode").equals("shared"), entry.timeOrNull("queuedAt"), entry.timeOrNull("grantedAt"), entry.timeOrNull("endedAt"),
                 waitedFor, entry.text("cause"), entry.text("by"), entry.text("reason"), Outcome.of(entry), entry.flag("endUnknown"), entry.number("counted"));
     }
 
-    private static @Nullable Instant timeOrNull(Json json, String field) {
-        return json.has(field) ? json.time(field) : null;
+    private static ClosedPeriod closedPeriod(Json period) {
+        return new ClosedPeriod(period.text("name"), period.number("token"), period.text("owner"), period.text("principal"),
+                period.time("closedAt"), period.timeOrNull("endedAt"), Duration.ofNanos(period.nanos("holdAtLeast")), period.text("cause"),
+                period.text("by"), period.text("reason"), period.flag("endUnknown"), Closure.of(period));
     }
 }

@@ -65,6 +65,10 @@ final class Json {
         return has(field) ? Instant.parse(text(field)) : Instant.EPOCH;
     }
 
+    @Nullable Instant timeOrNull(String field) {
+        return has(field) ? time(field) : null;
+    }
+
     /** Returns a duration such as "1m30.5s" in nanoseconds. */
     long nanos(String field) {
         return parseNanos(text(field)).longValue();

@@ -19,12 +19,19 @@ import org.jspecify.annotations.Nullable;
  * @param by who broke, revoked or recalled it
  * @param reason why
  * @param outcome what the release reported, if anything
+ * @param closure null unless the delay that starts or ends is an operator's closure
  */
 public record LockEvent(long revision, String kind, String name, Instant time, long leaseId, String owner, String principal, long token,
-        boolean shared, String cause, String by, String reason, @Nullable Outcome outcome) {
+        boolean shared, String cause, String by, String reason, @Nullable Outcome outcome, @Nullable Closure closure) {
+    /** Creates an event without a closure. */
+    public LockEvent(long revision, String kind, String name, Instant time, long leaseId, String owner, String principal, long token,
+            boolean shared, String cause, String by, String reason, @Nullable Outcome outcome) {
+        this(revision, kind, name, time, leaseId, owner, principal, token, shared, cause, by, reason, outcome, null);
+    }
+
     static LockEvent from(Json event) {
         return new LockEvent(event.number("revision"), event.text("kind"), event.text("name"), event.time("time"), event.number("leaseId"),
                 event.text("owner"), event.text("principal"), event.number("token"), event.text("mode").equals("shared"),
-                event.text("cause"), event.text("by"), event.text("reason"), Outcome.of(event));
+                event.text("cause"), event.text("by"), event.text("reason"), Outcome.of(event), Closure.of(event));
     }
 }

@@ -15,10 +15,17 @@ import java.util.Map;
  * @param limit a semaphore's number of permits, or 0
  * @param permits how many of them are held
  * @param delayRemaining how long the lock cannot be granted, for example because of a lock-delay
- * @param minHoldRemaining what remains of the last grant's minimum hold time
+ * @param minHoldRemaining how long the lock stays closed, by a minimum hold time or by an operator
+ * @param closures the closure of the whole lock, its minimum hold time, and then the closures of slots
  */
 public record LockInfo(String name, List<Party> holders, int holderCount, List<Party> waiters, int waiterCount, int limit, int permits,
-        Duration delayRemaining, Duration minHoldRemaining) {
+        Duration delayRemaining, Duration minHoldRemaining, List<Closure> closures) {
+    /** Creates the state of a lock without closures. */
+    public LockInfo(String name, List<Party> holders, int holderCount, List<Party> waiters, int waiterCount, int limit, int permits,
+            Duration delayRemaining, Duration minHoldRemaining) {
+        this(name, holders, holderCount, waiters, waiterCount, limit, permits, delayRemaining, minHoldRemaining, List.of());
+    }
+
     static LockInfo read(Call call, String name) throws InterruptedException {
         return from(call.invoke("locks/get", Map.of("name", name), null).body().object("lock"));
     }
@@ -26,7 +33,8 @@ public record LockInfo(String name, List<Party> holders, int holderCount, List<P
     static LockInfo from(Json lock) {
         return new LockInfo(lock.text("name"), parties(lock, "holders"), (int) lock.number("holderCount"), parties(lock, "waiters"),
                 (int) lock.number("waiterCount"), (int) lock.number("limit"), (int) lock.number("permits"),
-                Duration.ofNanos(lock.nanos("delayRemaining")), Duration.ofNanos(lock.nanos("minHoldRemaining")));
+                Duration.ofNanos(lock.nanos("delayRemaining")), Duration.ofNanos(lock.nanos("minHoldRemaining")),
+                lock.objects("closures").stream().map(Closure::from).toList());
     }
 
     private static List<Party> parties(Json lock, String field) {

@@ -1,6 +1,6 @@
 package io.github.distlock;
 
-/** The lock was not free before the wait ended. The message names its holder. */
+/** The lock was not free before the wait ended. The message names its holder, or who closed it. */
 public final class NotAcquiredException extends DistlockException {
     private static final long serialVersionUID = 1;
 

@@ -23,7 +23,9 @@ final class ConformanceReader {
             case "history" -> {
                 History history = command.has("limit") ? client.history(name, HistoryOptions.defaults().limit(command.getInt("limit"))) : client.history(name);
                 List<String> entries = history.entries().stream().map(e -> String.join(":", e.owner(), e.cause(), e.by(), e.reason())).toList();
-                return Map.of("entries", String.join(",", entries), "truncated", history.truncated());
+                List<String> closed = history.closedPeriods().stream()
+                        .map(p -> String.join(":", p.owner(), p.cause(), p.closure() == null ? "" : p.closure().reason())).toList();
+                return Map.of("entries", String.join(",", entries), "closed", String.join(",", closed), "truncated", history.truncated());
             }
             case "next" -> {
                 return describe(start(client, name).next());
