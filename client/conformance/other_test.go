@@ -117,6 +117,7 @@ func (o *otherClient) useLock(do, name string, args answer) (answer, error) {
 		for _, h := range lock.GetHolders() {
 			a["owner"], a["value"] = h.GetOwner(), h.GetMetadata()["value"]
 			a["replaced"], a["failing"] = h.GetMetadata()["replaced"], typeName(h.GetMetadata()[division.FailingKey])
+			a["recalled"] = h.GetRecall() != nil
 			a["slots_"+h.GetOwner()] = slotList(h.GetSlots())
 		}
 		return a, nil

@@ -59,7 +59,7 @@ async function recallIfQueued(context: Context, { fields, replace }: AcquireArgs
   const targets: { name: string; token?: number }[] = [];
   for (const name of fields.names) {
     const lock = await readLock(context, name, options);
-    if (parseDuration(lock?.minHoldRemaining) > 0) return false; // the new holder could not start yet
+    if (lock && isClosed(lock, fields)) return false; // the new holder could not start yet
     const others = lock?.holders.filter((holder) => holder.leaseId !== request.leaseId) ?? []; // the request may be granted by now
     if (others.some((holder) => replacedBy(holder).includes(fields.owner ?? ""))) return true; // a replaced owner waits its turn
     const seesAllHolders = lock !== undefined && lock.holderCount <= lock.holders.length;
@@ -72,6 +72,13 @@ async function recallIfQueued(context: Context, { fields, replace }: AcquireArgs
     });
   }
   return true;
+}
+
+/** Reports whether a lock is closed, or has fewer open slots than the request needs. */
+function isClosed({ closures = [], minHoldRemaining }: LockInfo, { limit = 0, permits = 1 }: AcquireArgs["fields"]): boolean {
+  const closedSlots = closures.filter(({ slot }) => slot && slot.number < limit).length;
+  const lacksSlots = closedSlots > 0 && limit - closedSlots < permits;
+  return lacksSlots || parseDuration(minHoldRemaining) > 0;
 }
 
 /** Returns undefined if the policy does not allow the read. */

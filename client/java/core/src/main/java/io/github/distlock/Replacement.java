@@ -26,11 +26,15 @@ final class Replacement {
     private final List<String> names;
     private final List<String> readable;
     private final Terms terms;
+    private final int limit;
+    private final int permits;
 
-    Replacement(Session session, Call call, List<String> names, Terms terms) throws InterruptedException {
+    Replacement(Session session, Call call, List<String> names, Terms terms, int limit, int permits) throws InterruptedException {
         this.session = session;
         this.names = names;
         this.terms = terms;
+        this.limit = limit;
+        this.permits = permits;
         readable = readable(call, names);
     }
 
@@ -103,7 +107,7 @@ final class Replacement {
                 targets.add(new Target(name, 0));
                 continue;
             }
-            if (!lock.minHoldRemaining().isZero()) {
+            if (isClosed(lock)) {
                 return null;
             }
             List<Party> others = lock.holders().stream().filter(holder -> holder.leaseId() != leaseId).toList(); // it may be granted by now
@@ -117,6 +121,13 @@ final class Replacement {
             }
         }
         return targets;
+    }
+
+    /** Reports whether a lock is closed, or has fewer open slots than the request needs. */
+    private boolean isClosed(LockInfo lock) {
+        long closedSlots = lock.closures().stream().map(Closure::slot).filter(slot -> slot != null && slot.number() < limit).count();
+        boolean lacksSlots = closedSlots > 0 && limit - closedSlots < permits;
+        return lacksSlots || !lock.minHoldRemaining().isZero();
     }
 
     private void recall(Call call, Target target, long leaseId, Servers.Cluster cluster) throws InterruptedException {
