@@ -94,6 +94,7 @@ func (r *Report) diagnose(now time.Time) {
 	r.checkIssuers(servers)
 	r.checkSettings(servers)
 	r.reportVerdicts()
+	r.reportClosedLocks()
 	worst := make(map[string]Result)
 	for _, f := range r.Findings {
 		if was, ok := worst[f.About]; !ok || Compare(f.Result, was) < 0 {

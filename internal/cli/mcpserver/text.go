@@ -1,6 +1,7 @@
 package mcpserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -92,12 +93,33 @@ func describeLock(k client.LockInfo, actor string) string {
 	case k.HolderCount == 0:
 		parts = append(parts, "no holder")
 	}
+	parts = append(parts, describeClosures(k.Closures)...)
 	if i := slices.IndexFunc(k.Waiters, func(w client.Waiter) bool { return w.Actor == actor && !w.LeaseEnded }); actor != "" && i >= 0 {
 		parts = append(parts, fmt.Sprintf("this session is number %d of %d in the queue", i+1, k.WaiterCount))
 	} else if k.WaiterCount > 0 {
 		parts = append(parts, fmt.Sprintf("%d waiting", k.WaiterCount))
 	}
 	return quoteNames(k.Name) + ": " + strings.Join(parts, "; ")
+}
+
+// describeClosures says who closed a lock or its first few slots, why and until when.
+func describeClosures(list []client.Closure) (parts []string) {
+	for _, c := range list[:min(len(list), maxHolders)] {
+		who := cmp.Or(c.By, c.Principal)
+		if c.MinHold {
+			parts = append(parts, "minimum hold time"+optional(" of ", who)+" until "+c.Until.UTC().Format(time.RFC3339))
+			continue
+		}
+		text := "closed by an operator" + optional(", ", who) + ", until " + c.Until.UTC().Format(time.RFC3339) + optional(", reason ", c.Reason)
+		if c.Slot != nil {
+			text = "slot " + quote(c.Slot.String()) + " " + text
+		}
+		parts = append(parts, text)
+	}
+	if more := len(list) - len(parts); more > 0 {
+		parts = append(parts, fmt.Sprintf("%d more closed slots", more))
+	}
+	return parts
 }
 
 // describeEnd returns a clause about the recall or the maximum hold time that ends a hold, or "".
@@ -131,6 +153,18 @@ func describeLoss(l *client.Lock, err error) string {
 	return fmt.Sprintf("LOST %s (token %d): %s. Stop that work. To continue, acquire again and check what changed.", quoteNames(l.Names()...), l.Token(), cause)
 }
 
+// closedUntil continues a refusal with the end of an operator's closure, which even a session without the read permission learns.
+func closedUntil(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		for _, o := range e.Obstacles {
+			if len(o.Closures) > 0 && !o.Closures[0].MinHold && o.Closures[0].Slot == nil {
+				return ", and closed by an operator until " + o.Closures[0].Until.UTC().Format(time.RFC3339)
+			}
+		}
+	}
+	return ""
+}
+
 // explain turns a client error into what is wrong and what the agent should do.
 func explain(err error) string {
 	text := truncate(connerr.NameFlags(err.Error()), maxError)
@@ -138,7 +172,7 @@ func explain(err error) string {
 	case errors.Is(err, client.ErrUnavailable):
 		return "the lock server is unreachable (" + escape.Text(text) + "). Retry, and if that fails, ask the user to run 'distlock doctor' and to check --endpoints."
 	case errors.Is(err, client.ErrNotAcquired):
-		return "busy. Call acquire with wait_seconds above 0 to join the queue."
+		return "busy" + closedUntil(err) + ". Call acquire with wait_seconds above 0 to join the queue."
 	case errors.Is(err, client.ErrDeadlock): // the message names other clients' actors
 		return "deadlock (" + quoteNames(text) + "). Release your locks, then acquire all that you need in one call."
 	case errors.Is(err, client.ErrDenied), errors.Is(err, client.ErrUnauthenticated):

@@ -305,7 +305,7 @@ func (s *session) who(ctx context.Context, paths Paths, args whoArgs) (string, e
 		switch {
 		case err != nil:
 			return "", errors.New(explain(err))
-		case exact && k.Name != prefix, k.HolderCount == 0 && k.WaiterCount == 0 && k.DelayRemaining == 0:
+		case exact && k.Name != prefix, k.HolderCount == 0 && k.WaiterCount == 0 && k.DelayRemaining == 0 && len(k.Closures) == 0:
 		case len(text) > maxListing:
 			return text + "More locks are omitted; pass a longer path or prefix.", nil
 		default:
