@@ -42,10 +42,13 @@ func leaks() map[string]func(i int) []Command {
 		}
 	}
 	return map[string]func(int) []Command{
-		"leases":          func(i int) []Command { return []Command{&GrantLease{Request: RequestID(i), TTL: 1}} },
-		"owners":          func(i int) []Command { return []Command{&GrantLease{TTL: 1, Owner: text(i, 256)}} },
-		"lease metadata":  func(i int) []Command { return []Command{&GrantLease{TTL: 1, Metadata: large(i)}} },
-		"declared locks":  func(i int) []Command { return []Command{&Declare{Name: text(i, 512)}} },
+		"leases":         func(i int) []Command { return []Command{&GrantLease{Request: RequestID(i), TTL: 1}} },
+		"owners":         func(i int) []Command { return []Command{&GrantLease{TTL: 1, Owner: text(i, 256)}} },
+		"lease metadata": func(i int) []Command { return []Command{&GrantLease{TTL: 1, Metadata: large(i)}} },
+		"declared locks": func(i int) []Command { return []Command{&Declare{Name: text(i, 512)}} },
+		"closures": func(i int) []Command {
+			return []Command{&Close{Name: text(i, 512), For: 9, By: text(i, 256), Reason: text(i, 512), Slot: text(i, 256), SlotList: "list"}}
+		},
 		"ended requests":  func(i int) []Command { return []Command{&Abandon{Lease: 1, Request: RequestID(2 * i)}} },
 		"locks":           one(plain),
 		"under one lease": one(func(_ int, c *Acquire) { c.Lease, c.TTL = 1, 0 }),
@@ -60,6 +63,7 @@ func leaks() map[string]func(i int) []Command {
 		"changed metadata": then(plain, func(i int, name string) Command {
 			return &SetMetadata{Name: name, Token: fence.Token(i), Metadata: large(i)}
 		}),
+		"retries":        then(plain, func(i int, _ string) Command { return acquire(i, func(*Acquire) {}) }),
 		"recalls":        then(plain, func(i int, name string) Command { return &Recall{Name: name, Reason: text(i, 512)} }),
 		"minimum holds":  then(func(_ int, c *Acquire) { c.AtLeast = 9 }, revoke),
 		"lock-delays":    then(func(_ int, c *Acquire) { c.LockDelay = 9 }, revoke),
