@@ -16,7 +16,7 @@ type Kind uint8
 
 // Events that clients observe.
 const (
-	Asked      Kind = 1 + iota // an acquisition is sent for the first time: Request, Sent, Forever
+	Asked      Kind = 1 + iota // an acquisition is sent for the first time: Request, Sent, Forever, Limit, Permits
 	Acquired                   // the grant is acknowledged: Request, Lease, Token, Locks, Sent
 	Refused                    // the acquisition is definitely refused: Request
 	Canceling                  // the client gives up on the acquisition: Request
@@ -44,8 +44,10 @@ const (
 	Queued                      // Request waits for Locks
 	Granted                     // Request, Lease, Token, Locks, Slots, AtMost, AtLeast
 	Left                        // Request left its queues without a grant
-	HoldEnded                   // Token, Cause
+	HoldEnded                   // Token, Cause, Unused
 	Reopened                    // the minimum hold time of Locks ended; Cause is ByOthers after a break, and Cleanly if the grant with Token was unused
+	Closed                      // an operator closed Locks[0], or its one slot in Slots, for AtLeast
+	Opened                      // that closure ended; Cause is set only if an operator opened or replaced it
 )
 
 // Events in the cluster and its environment.
@@ -85,6 +87,7 @@ type Event struct {
 	Permits int  // the share of Limit that the hold uses; 0 means 1
 	Handed  bool // the grant comes from a handover, so it may skip the queue
 	Waited  bool // the grant went to a waiter
+	Unused  bool // the hold ended because its grant reached nobody or started no work
 	TTL     time.Duration
 	AtMost  time.Duration // the maximum hold time; 0 for none
 	AtLeast time.Duration // the minimum hold time; 0 for none
@@ -137,7 +140,7 @@ var kindNames = map[Kind]string{
 	Releasing: "releasing", Released: "released", Revoked: "revoked", Renewed: "renewed", Promised: "promised", Believes: "believes",
 	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots", Selected: "selected",
 	LeaseMade: "lease made", Touched: "touched", LeaseEnded: "lease ended", Queued: "queued", Granted: "granted",
-	Left: "left", HoldEnded: "hold ended", Reopened: "reopened",
+	Left: "left", HoldEnded: "hold ended", Reopened: "reopened", Closed: "closed", Opened: "opened",
 	Applied: "applied", Disturbed: "disturbed", Healed: "healed", Leaderless: "leaderless", Noted: "NOTE",
 }
 
@@ -164,6 +167,7 @@ func (e Event) String() string {
 	show("permits", e.Permits, e.Permits != 0)
 	show("handed", e.Handed, e.Handed)
 	show("waited", e.Waited, e.Waited)
+	show("unused", e.Unused, e.Unused)
 	show("ttl", e.TTL, e.TTL != 0)
 	show("at most", e.AtMost, e.AtMost != 0)
 	show("at least", e.AtLeast, e.AtLeast != 0)
@@ -179,7 +183,7 @@ func (e Event) String() string {
 
 // Violation is a violation of an invariant.
 type Violation struct {
-	Invariant string // "I1" to "I13"
+	Invariant string // "I1" to "I14"
 	At        time.Duration
 	Msg       string
 }
@@ -204,6 +208,7 @@ var Invariants = []struct {
 	{"I11", "a lock stays closed for its minimum hold time unless it is broken, and each interruption adds at most one step", MinHoldsAreKept},
 	{"I12", "an abandoned grant leaves its locks open, and a used grant never does", UnusedGrantsOpenTheirLocks},
 	{"I13", "an operator's command ends only what it selected, and causes no grant to a lease that it selected", CommandsHarmOnlyTargets},
+	{"I14", "nothing that is closed is granted; a closure lasts its time unless it is opened or replaced", ClosuresAreKept},
 }
 
 // All runs every checker.

@@ -111,8 +111,8 @@ func MinHoldsAreKept(h *History) []Violation {
 	return v.list
 }
 
-// UnusedGrantsOpenTheirLocks checks I12. A lock never opens as unused if a client relies on its grant, earlier
-// or later. It is open once the abandonment of its grant is acknowledged.
+// UnusedGrantsOpenTheirLocks checks I12. No hold ends and no lock opens as unused if a client relies on the grant, earlier
+// or later. A lock is open once the abandonment of its grant is acknowledged.
 func UnusedGrantsOpenTheirLocks(h *History) []Violation {
 	v := &collector{name: "I12"}
 	used := map[uint64]bool{}       // by token
@@ -134,6 +134,10 @@ func UnusedGrantsOpenTheirLocks(h *History) []Violation {
 			delete(closedBy, e.Locks[0])
 			if e.Cause == Cleanly && used[e.Token] {
 				v.add(e.At, "%s was opened although work started under token %d", e.Locks[0], e.Token)
+			}
+		case HoldEnded:
+			if e.Unused && used[e.Token] {
+				v.add(e.At, "the hold with token %d ended as unused although work started under it", e.Token)
 			}
 		case Canceled:
 			for _, lock := range slices.Sorted(maps.Keys(closedBy)) {

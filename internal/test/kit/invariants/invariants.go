@@ -317,16 +317,17 @@ func NoLeaseEndsLate(h *History) []Violation {
 	return v.list
 }
 
-// QueuesAreFair checks I6. A grant goes to the head of each queue, unless a holder handed its
+// QueuesAreFair checks I6. A grant overtakes only waiters that closures block, unless a holder handed its
 // hold over. A request is never granted after its abandonment was acknowledged. Every request
 // has a definite response by the end of the run, unless its client died. A waiter with no time
 // limit leaves its queues only when its client cancels or its lease ends.
 func QueuesAreFair(h *History) []Violation {
 	v := &collector{name: "I6"}
-	queues := map[string][]uint64{}
+	queues := map[string][]Event{}
+	closed := closedSet{}
 	leave := func(e Event) {
 		for _, lock := range e.Locks {
-			queues[lock] = slices.DeleteFunc(queues[lock], func(r uint64) bool { return r == e.Request })
+			queues[lock] = slices.DeleteFunc(queues[lock], func(w Event) bool { return w.Request == e.Request })
 		}
 	}
 	cancelled := map[uint64]time.Duration{}
@@ -341,9 +342,12 @@ func QueuesAreFair(h *History) []Violation {
 			}
 		case Gone:
 			gone[e.Who] = true
+		case Closed, Opened:
+			closed[closableOf(e)] = e.Kind == Closed
 		case Queued:
+			e.Limit, e.Permits = asked[e.Request].Limit, asked[e.Request].Permits
 			for _, lock := range e.Locks {
-				queues[lock] = append(queues[lock], e.Request)
+				queues[lock] = append(queues[lock], e)
 			}
 		case Canceling:
 			cancelling[e.Request] = true
@@ -354,8 +358,10 @@ func QueuesAreFair(h *History) []Violation {
 			}
 		case Granted:
 			for _, lock := range e.Locks {
-				if q := queues[lock]; len(q) > 0 && q[0] != e.Request && !e.Handed {
-					v.add(e.At, "%s was granted to request %d ahead of %d", lock, e.Request, q[0])
+				q := queues[lock]
+				head := slices.IndexFunc(q, func(w Event) bool { return w.Request == e.Request || !closed.bars(w) })
+				if head >= 0 && q[head].Request != e.Request && !e.Handed {
+					v.add(e.At, "%s was granted to request %d ahead of %d", lock, e.Request, q[head].Request)
 				}
 			}
 			leave(e)

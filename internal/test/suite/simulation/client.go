@@ -259,6 +259,7 @@ type acquisition struct {
 	atMost  time.Duration
 	atLeast time.Duration
 	unaware bool          // atMost comes from a policy, and the client ignores it in the grant
+	flaky   bool          // its connections break early, and its client may then stay away
 	first   time.Duration // when the first attempt was sent, on the client's clock
 }
 
@@ -303,6 +304,7 @@ func (c *client) randomAcquisition() *acquisition {
 	if w.mode == machine.Exclusive && c.rng.IntN(8) == 0 { // short, or long enough to be marked
 		w.atLeast = time.Duration(c.rng.IntN([]int{500, 4000}[c.rng.IntN(2)])) * time.Millisecond
 	}
+	w.flaky = c.rng.IntN(4) == 0
 	return w
 }
 
@@ -438,7 +440,9 @@ func (c *client) useExplicitLease() {
 func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok bool) {
 	who := c.who
 	began := c.w.time()
-	c.record(invariants.Event{Kind: invariants.Asked, Request: w.request, Sent: began, Forever: w.wait == lease.WaitForever})
+	c.record(invariants.Event{
+		Kind: invariants.Asked, Request: w.request, Sent: began, Forever: w.wait == lease.WaitForever, Limit: int(w.limit), Permits: int(w.permits),
+	})
 	patience := time.Duration(-1)
 	if c.rng.IntN(6) == 0 {
 		patience = time.Duration(c.rng.IntN(1500)) * time.Millisecond
@@ -451,6 +455,9 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 			wait = max(wait-(c.now()-start), time.Millisecond)
 		}
 		attempt := 300*time.Millisecond + time.Duration(c.rng.IntN(2500))*time.Millisecond
+		if w.flaky {
+			attempt /= 10
+		}
 		if patience >= 0 {
 			attempt = min(attempt, max(patience-(c.now()-start), time.Millisecond))
 		}
@@ -499,6 +506,9 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 		}
 		if patience >= 0 && c.now()-start >= patience {
 			break
+		}
+		if w.flaky && err == errTimeout && !c.stayAway(w) {
+			return g, 0, false
 		}
 		if !c.sleep(time.Duration(5+c.rng.IntN(60)) * time.Millisecond) {
 			return g, 0, false

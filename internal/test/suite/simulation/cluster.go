@@ -44,6 +44,7 @@ type cluster struct {
 
 	ending        map[lease.ID]machine.Remains // after the last entry that is in the history
 	freeingCounts map[string]int               // see checkFreeing
+	closureCounts map[string]int               // see publishClosure and countUnclaimed
 
 	guard     fence.Memory           // protects the resource behind the locks
 	leftovers []invariants.Violation // violations that the history does not show; guarded by w.mu
@@ -87,7 +88,10 @@ const nodeAddress = "10.0.0.%d:50051"
 func (n *node) address() string { return fmt.Sprintf(nodeAddress, n.id) }
 
 func newCluster(w *World) *cluster {
-	return &cluster{w: w, rng: w.rng(2), overlapCounts: map[string]int{}, ending: map[lease.ID]machine.Remains{}, freeingCounts: map[string]int{}}
+	return &cluster{
+		w: w, rng: w.rng(2), ending: map[lease.ID]machine.Remains{},
+		overlapCounts: map[string]int{}, freeingCounts: map[string]int{}, closureCounts: map[string]int{},
+	}
 }
 
 // startNodes starts n nodes and elects the first.
@@ -196,7 +200,10 @@ func (n *node) apply(e *entry, index uint64) machine.Outcome {
 		n.c.seen = index
 		e.outcome = out
 		n.c.publish(out, handoverTargets(batch, out))
-		n.store.Read(func(m *machine.Machine) { n.c.checkFreeing(m, batch, out) })
+		n.store.Read(func(m *machine.Machine) {
+			n.c.checkFreeing(m, batch, out)
+			n.c.countUnclaimed(m, batch, out)
+		})
 	} else if !reflect.DeepEqual(e.outcome, out) {
 		hash.Write([]byte("another outcome"))
 	}
@@ -250,6 +257,10 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 		default:
 			x.Cause = invariants.ByOthers
 		}
+		if e.Delay != nil && e.Delay.Closure != nil {
+			c.publishClosure(&e, x)
+			continue
+		}
 		switch e.Kind {
 		case machine.EventLeaseGranted:
 			x.Kind = invariants.LeaseMade
@@ -271,7 +282,7 @@ func (c *cluster) publish(out machine.Outcome, handed map[grantee]bool) {
 				c.w.record(invariants.Event{Kind: invariants.Touched, Lease: uint64(e.Lease)})
 			}
 		case machine.EventHoldEnded:
-			x.Kind = invariants.HoldEnded
+			x.Kind, x.Unused = invariants.HoldEnded, e.Unused
 		case machine.EventAbandoned:
 			x.Kind = invariants.Left
 		case machine.EventDelayEnded:

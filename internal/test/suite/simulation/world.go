@@ -81,9 +81,10 @@ func Run(seed uint64, size Size) *World {
 		w.clients = append(w.clients, c)
 		go c.run()
 	}
-	operator := newClient(w, 98, 1)
-	w.clients = append(w.clients, operator)
-	go operator.runBulkRevocations()
+	closing, revoking := newClient(w, 97, 1), newClient(w, 98, 1)
+	w.clients = append(w.clients, closing, revoking)
+	go closing.runClosures()
+	go revoking.runBulkRevocations()
 	synctest.Wait()
 	if !w.faultFree {
 		w.cluster.scheduleFaults(r)

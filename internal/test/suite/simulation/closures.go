@@ -1,0 +1,109 @@
+package simulation
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/distlock/distlock/internal/test/kit/invariants"
+	"github.com/distlock/distlock/lease"
+	"github.com/distlock/distlock/lease/machine"
+)
+
+// closer is the operator that closes and opens locks.
+const closer = "closer"
+
+// The situations that closureCounts counts.
+const (
+	closedLocks      = "closed locks"
+	closedSlots      = "closed slots"
+	openedClosures   = "opened closures"
+	replacedClosures = "replaced closures"
+	unclaimedGrants  = "unclaimed grants that were abandoned"
+	claimedGrants    = "unclaimed grants that a retry saved"
+)
+
+// runClosures closes a lock or a slot every few seconds. It opens or replaces some closures, and leaves the rest to end by themselves.
+func (c *client) runClosures() {
+	defer close(c.done)
+	pause := func(most int) bool { return c.sleep(time.Duration(c.rng.IntN(most))*time.Millisecond) && !c.quiet() }
+	for pause(3000) {
+		r := c.randomClosure()
+		c.callUntilDone(func(ctx context.Context, m *lease.Manager) (any, error) { return m.Do(ctx, new(r)) }, nil)
+		if c.rng.IntN(2) == 0 || !pause(1000) {
+			continue
+		}
+		var next lease.Operation = &lease.OpenRequest{Name: r.Name, Slot: r.Slot, By: closer}
+		if c.rng.IntN(3) == 0 {
+			next = new(r)
+		}
+		c.call(500*time.Millisecond, context.Canceled, func(ctx context.Context, m *lease.Manager) (any, error) { return m.Do(ctx, next) }, nil)
+	}
+}
+
+func (c *client) randomClosure() lease.CloseRequest {
+	r := lease.CloseRequest{Name: []string{"a", "b", "c", "rw", "two", "five too"}[c.rng.IntN(6)], By: closer}
+	r.For = lease.MinHoldLimit + time.Duration(c.rng.IntN([]int{500, 4000}[c.rng.IntN(2)]))*time.Millisecond // short, or long enough to be marked
+	limit := map[string]int{"two": 2, "five too": 5}[r.Name]
+	if limit == 0 || c.rng.IntN(4) == 0 {
+		return r
+	}
+	r.Slot = strconv.Itoa(c.rng.IntN(limit))
+	if c.rng.IntN(3) > 0 { // otherwise it needs a holder
+		r.Slots = []string{"0", "1", "2", "3", "4"}[:limit]
+	}
+	return r
+}
+
+// publishClosure adds the start or end of a closure to the history. Only the closer's commands excuse an early end.
+func (c *cluster) publishClosure(e *machine.Event, x invariants.Event) {
+	x.Kind, x.AtLeast = invariants.Opened, time.Duration(e.Delay.Duration)
+	what := closedLocks
+	if slot := e.Delay.Closure.Slot; slot != nil {
+		x.Slots, what = [][]int{{int(slot.Number)}}, closedSlots
+	}
+	switch {
+	case e.Kind == machine.EventDelayStarted:
+		x.Kind = invariants.Closed
+		c.closureCounts[what]++
+	case e.By != closer:
+		x.Cause = ""
+	case e.Cause == machine.EndReleased:
+		c.closureCounts[replacedClosures]++
+	default:
+		c.closureCounts[openedClosures]++
+	}
+	c.w.record(x)
+}
+
+// countUnclaimed counts what a batch has done to unclaimed grants. m is the state after the batch.
+func (c *cluster) countUnclaimed(m *machine.Machine, b machine.Batch, out machine.Outcome) {
+	for _, cmd := range b.Commands {
+		unclaimed, ok := cmd.(*machine.AbandonUnclaimed)
+		if !ok {
+			continue
+		}
+		for _, e := range out.Events {
+			if e.Kind == machine.EventHoldEnded && e.Token == unclaimed.Token && e.Unused {
+				c.closureCounts[unclaimedGrants]++
+			}
+		}
+		l, _ := m.Lease(unclaimed.Lease)
+		for _, h := range l.Holds {
+			if h.Token == unclaimed.Token {
+				c.closureCounts[claimedGrants]++
+			}
+		}
+	}
+}
+
+// stayAway plays a waiter that has lost its connection, and reports whether it returns. It does so at about the time
+// when the leader abandons a grant that it has missed.
+func (c *client) stayAway(w *acquisition) bool {
+	if w.lease == 0 && c.rng.IntN(4) == 0 {
+		c.record(invariants.Event{Kind: invariants.Gone})
+		c.who += 100
+		return false
+	}
+	return c.sleep(time.Duration(c.rng.Int64N(int64(3 * lease.ClaimTimeout))))
+}
