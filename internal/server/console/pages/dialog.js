@@ -6,7 +6,7 @@ import { rememberFocus } from './focus.js';
 import { facts } from './views.js';
 
 /**
- * Opens a modal form and passes its values to run. Each field is [name, label, value, input type].
+ * Opens a modal form and passes its values to run. Each field is [name, label, value, input type or list of choices].
  * target has the [label, value] pairs that identify what the action affects.
  * If type is set, the user must type that text, as displayed, to confirm. If run fails, the dialog
  * stays open and shows the error. Otherwise the page confirms the action with the text that done returns for the values.
@@ -30,10 +30,13 @@ export function openDialog({ title, target, text, fields = [], type, action, des
       } catch (error) {
         render(errorText, error.message);
         submit.disabled = false;
+        if (!box.contains(document.activeElement)) submit.focus(); // a disabled button loses the focus
       }
     },
   }, h('h2', { id: 'asked' }, title), target && facts(target), text && h('p', {}, text),
-  fields.map(([name, label, value, kind = 'text']) => h('label', {}, h('span', {}, label), h('input', { name, type: kind, value, autocomplete: 'off', spellcheck: 'false' }))),
+  fields.map(([name, label, value, kind = 'text']) => h('label', {}, h('span', {}, label), Array.isArray(kind)
+    ? h('select', { name }, ['', ...kind].map(choice => h('option', { value: choice }, visible(choice))))
+    : h('input', { name, type: kind, value, autocomplete: 'off', spellcheck: 'false' }))),
   typed, errorText, h('footer', {}, h('button', { type: 'button', onclick: close }, 'Cancel'), submit)));
   const restoreFocus = rememberFocus();
   box.addEventListener('close', () => {
