@@ -45,7 +45,7 @@ const dayAndMinute = new Intl.DateTimeFormat(undefined, { month: 'short', day: '
 export const localTime = time => withTooltip(time, dayAndMinute.format(new Date(time)));
 
 /** Shows how much time is left. */
-export const until = time => withTooltip(time, short(new Date(time) - Date.now()));
+export const until = (time, now = Date.now()) => withTooltip(time, short(new Date(time) - now));
 
 /** Shows how long ago something was. */
 export const ago = time => since(time, ' ago');

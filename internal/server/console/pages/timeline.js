@@ -1,4 +1,4 @@
-// The timeline of a lock: one row per host, and one bar per acquisition. Closed periods have a row of their own.
+// The timeline of a lock: one row per host, and one bar per acquisition. Closed periods have rows of their own.
 
 import { Failure, isRealGap, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
@@ -6,12 +6,13 @@ import { command, count, halved, milliseconds, outcomeText, plural, short } from
 import { isUnannounced } from './outage.js';
 import { latestHolds } from './outcome.js';
 import { Period } from './period.js';
+import { knownSlotNames, slotLabel } from './slots.js';
 import { address } from './views.js';
 
 /**
  * @import { Entry, Gap, History, Party } from './api.js'
  * @typedef {{live: import('./live.js').Live, pulse: {status: any}, may: (verb: string, name: string) => boolean, paint: () => void}} App
- * @typedef {{lastToken?: number, holderCount: number, waiterCount: number, minHold?: boolean}} Lock
+ * @typedef {import('./slots.js').Pool & {lastToken?: number, holderCount: number, waiterCount: number}} Lock
  * @typedef {string | number | false | undefined | Node | unknown[]} Content
  * @typedef {{id: string, start: number, end: number, top: number, label: string, describe: () => Content, entry?: Entry, gap?: Gap,
  *   isBlamed?: boolean}} Bar
@@ -25,7 +26,7 @@ const maxOwners = 12; // rows, including the one that groups the rest
 const maxLanes = 6; // per row, for bars that overlap
 const laneHeight = 18, rowPadding = 5; // px
 const tickSteps = [second, minute].flatMap(unit => [1, 2, 5, 10, 15, 30].map(n => n * unit)).concat([1, 2, 3, 6, 12].map(n => n * hour));
-const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned', 'delay-ended'];
+const recordedKinds = ['queued', 'granted', 'recalled', 'ended', 'abandoned', 'delay-started', 'delay-ended'];
 
 export class Timeline {
   /** @type {?{entries: Entry[], since: string}} the lock's last hold, success and failure, whatever the period */
@@ -100,7 +101,8 @@ export class Timeline {
   #version(lock) {
     const { live, may } = this.#app;
     const watched = live.state !== 'polling' && this.#name.startsWith(live.prefix) && may('watch', this.#name);
-    return [live.state === 'lost', watched ? [live.loads, this.#events] : [lock.lastToken, lock.holderCount, lock.waiterCount, lock.minHold]].join();
+    const changes = watched ? [live.loads, this.#events] : [lock.lastToken, lock.holderCount, lock.waiterCount, lock.closures.map(closure => closure.since)];
+    return [live.state === 'lost', changes, knownSlotNames(lock)].join();
   }
 
   /** @param {Lock} lock @returns {Promise<void>} */
@@ -115,14 +117,14 @@ export class Timeline {
     }
     if (performance.now() < this.#nextRefresh) return;
     this.#nextRefresh = Infinity;
-    const period = this.#period, start = period.start(now);
+    const period = this.#period, start = period.start(now), slotNames = knownSlotNames(lock);
     try {
       const latest = latestHolds(this.#name).then(found => { this.latest = found ?? this.latest; });
       const history = await recentHistory(this.#name, Math.max(this.#narrowedTo, start), period.end).finally(() => latest);
       if (period !== this.#period) return;
       this.#history = history;
       this.#narrowedTo = history.from > start ? history.from : 0;
-      this.#layout = layOut(history, now, blamedHold(history.entries, this.#behind, period));
+      this.#layout = layOut(history, now, blamedHold(history.entries, this.#behind, period), slotNames);
       this.#selected ||= this.#layout.bars.find(bar => bar.isBlamed)?.id ?? '';
       [this.#failure, this.#loadedVersion, this.#asOf] = [null, version, now];
     } catch (error) {
@@ -250,8 +252,11 @@ function describeBlame(hold, bars) {
   return ['The worst moment: ', h('b', {}, who(hold.entry)), held, `, and ${plural(waits.length, 'request')} waited in this period.`];
 }
 
-/** Assigns each entry to a row, and to a lane in it. @type {(history: History, now: number, blamed: ?Entry) => {rows: Row[], bars: Bar[], crowded: boolean}} */
-function layOut({ entries, gaps }, now, blamed) {
+/**
+ * Assigns each entry to a row, and to a lane in it.
+ * @type {(history: History, now: number, blamed: ?Entry, slotNames: string[]) => {rows: Row[], bars: Bar[], crowded: boolean}}
+ */
+function layOut({ entries, gaps }, now, blamed, slotNames) {
   const ids = new Set();
   /** @type {(id: string, start: number, end: string | undefined, describe: () => Content, entry?: Entry) => Bar} */
   const newBar = (id, start, end, describe, entry) => {
@@ -260,15 +265,16 @@ function layOut({ entries, gaps }, now, blamed) {
     return { id, start, end: end ? Date.parse(end) : Infinity, top: 0, label: h('p', {}, describe()).textContent, describe, entry };
   };
   /** @type {Bar[]} */
-  const bars = [], counted = [], closed = [];
+  const bars = [], counted = [], closed = [], closedSlots = [];
   /** @type {Map<string, Bar[]>} */
   const owners = new Map();
   for (const e of entries) {
-    const bar = newBar(`${e.holdAtLeast ? 'closed' : 'entry'}-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e), e);
+    const bar = newBar(`${e.holdAtLeast ? 'closed' : 'entry'}-${e.leaseId}-${e.queuedAt ?? e.grantedAt}`, startOf(e), e.endedAt, () => describeEntry(e, slotNames), e);
     const owner = hostOf(e.owner) || e.principal;
     bar.isBlamed = e === blamed;
     bars.push(bar);
     if (e.counted) counted.push(bar);
+    else if (e.closure?.slot) closedSlots.push(bar);
     else if (e.holdAtLeast) closed.push(bar);
     else if (!owners.get(owner)?.push(bar)) owners.set(owner, [bar]);
   }
@@ -302,6 +308,7 @@ function layOut({ entries, gaps }, now, blamed) {
   for (const [name, own] of owners) if (!rest.has(name)) addRow(name || 'no owner', name !== '', own);
   if (rest.size) addRow(`${count(rest.size)} others`, false, [...rest].flatMap(name => owners.get(name) ?? []));
   if (closed.length) addRow('closed', false, closed);
+  if (closedSlots.length) addRow('closed slots', false, closedSlots);
   if (counted.length) addRow('counted', false, counted);
   return { rows, bars: bars.sort(byStart), crowded };
 }
@@ -344,15 +351,22 @@ function period(from, to) {
 /** Describes a period for a heading. @type {(from: string, to: string) => string} */
 export const describePeriod = (from, to) => period(from, to).replace(/^from /, '');
 
-/** @type {(entry: Entry) => Content} */
-function describeEntry(e) {
+/** The history has only numbers, and a finished hold may have listed other names. @type {(entry: Entry, number: number, names: string[]) => Content} */
+function describeSlot({ endedAt }, number, names) {
+  if (!names[number]) return number;
+  return endedAt ? [number, ' (now ', bdi(names[number]), ')'] : bdi(names[number]);
+}
+
+/** @type {(entry: Entry, slotNames: string[]) => Content} */
+function describeEntry(e, slotNames) {
   const { queuedAt, grantedAt = '', endedAt, slots = [], recall } = e;
   if (e.counted) return `${plural(e.counted, 'short hold')} ${period(grantedAt, endedAt)}. The server was too busy to list them, so it only counted them. Each was released within a second of its request.`;
-  if (e.holdAtLeast) return describeClosed(e);
+  if (e.closure) return describeClosure(e);
+  if (e.holdAtLeast) return describeMinHold(e);
   const held = endedAt && Date.parse(endedAt) - Date.parse(grantedAt);
   return [
     h('b', {}, e.owner ? bdi(e.owner) : 'No owner'), e.principal && [', principal ', bdi(e.principal)], e.token > 0 && `, token ${e.token}`, `, ${e.mode}`,
-    slots.length > 0 && `, ${slots.length > 1 ? 'slots' : 'slot'} ${slots.join(', ')}`, '.',
+    slots.length > 0 && [slots.length > 1 ? ', slots ' : ', slot ', slots.map((number, i) => [i > 0 && ', ', describeSlot(e, number, slotNames)])], '.',
     queuedAt && [
       grantedAt || endedAt ? ' Waited ' : ' Waiting ', e.waited && `${short(milliseconds(e.waited))} `, period(queuedAt, grantedAt || endedAt),
       e.waitedFor.map((holder, i) => [i ? ', ' : ' for ', who(holder), ` (token ${holder.token})`]), '.',
@@ -364,13 +378,28 @@ function describeEntry(e) {
   ];
 }
 
-/** @type {(entry: Entry) => Content} */
-function describeClosed(e) {
+/** Says how a closed period ended. @type {(entry: Entry) => Content} */
+function describeOpening(e) {
+  const released = e.closure ? 'Replaced by another closure' : 'Ended because the grant was not used';
   const end = e.endUnknown ? 'A gap began then, so its end is unknown'
-    : { 'force-released': ['Broken', describeCaller(e)], released: 'Opened because the grant was not used', expired: 'That time passed' }[e.cause];
+    : { 'force-released': ['Ended', describeCaller(e)], released, expired: 'That time passed' }[e.cause];
+  return end && [' ', end, '.'];
+}
+
+/** @type {(entry: Entry) => Content} */
+function describeClosure(e) {
+  const { grantedAt = '', endedAt, closure: { slot, by, principal, reason } } = e, length = milliseconds(e.holdAtLeast);
+  return [
+    h('b', {}, slot ? ['Slot ', bdi(slotLabel(slot)), ' closed'] : 'Closed'), ` ${period(grantedAt, endedAt)}`, describeCaller({ by, byPrincipal: principal, reason }),
+    `. Set for ${short(length)}, until ${moment(Date.parse(grantedAt) + length)}.`, describeOpening(e),
+  ];
+}
+
+/** @type {(entry: Entry) => Content} */
+function describeMinHold(e) {
   return [
     h('b', {}, 'Closed'), ` ${period(e.grantedAt ?? '', e.endedAt)}`, e.token > 0 && [' by the grant to ', who(e), ` (token ${e.token})`],
-    `, with a minimum hold time of ${short(milliseconds(e.holdAtLeast))}.`, end && [' ', end, '.'],
+    `, with a minimum hold time of ${short(milliseconds(e.holdAtLeast))}.`, describeOpening(e),
   ];
 }
 

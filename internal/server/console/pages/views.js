@@ -1,6 +1,6 @@
 // Components shared by several views.
 
-import { serverNow } from './api.js';
+import { opensAt } from './closures.js';
 import { bdi, h, visible } from './dom.js';
 import { count, elided, milliseconds, short } from './format.js';
 import { isUnannounced, notLoaded } from './outage.js';
@@ -45,8 +45,8 @@ export const mark = (kind, text = kind) => h('span', { class: `mark ${kind}` }, 
 
 export function stateOf(lock) {
   if (lock.holderCount) return 'held';
-  if (lock.minHold) return 'closed';
-  if (lock.delayed) return 'delayed';
+  if (opensAt(lock)) return 'closed';
+  if (lock.inLockDelay) return 'delayed';
   return lock.waiterCount ? 'waiting' : 'free';
 }
 
@@ -110,6 +110,3 @@ export const loadingState = live => !live.read && (live.state === 'lost' ? faile
 export const facts = pairs => h('dl', { class: 'facts' }, pairs.filter(p => p).map(([name, what]) => h('div', { key: name }, h('dt', {}, name), h('dd', {}, what))));
 
 export const metadata = values => Object.entries(values ?? {}).map(([k, v]) => h('span', { class: 'pair' }, h('b', {}, bdi(k)), ' ', bdi(v)));
-
-/** Says how long a lock stays closed, or else that it is in lock-delay. @type {(lock: {minHold: boolean, opensAt: number}) => string} */
-export const delayText = ({ minHold, opensAt }) => minHold ? `closed for another ${short(Math.max(opensAt - serverNow(), 0))}` : 'in lock-delay';

@@ -177,7 +177,7 @@ func TestMinHold(t *testing.T) {
 	p.waitForText("lock-delay ended")
 	p.waitForText("closed for another")
 	n.call("locks/force-release", map[string]any{"name": "cron"}, "")
-	p.waitForText("opened")
+	p.waitForText("minimum hold time ended")
 }
 
 // TestChangesAppearPromptly logs how long changes take to appear, which is under 500 ms on an
@@ -739,7 +739,10 @@ func TestPolicy(t *testing.T) {
 	p.press(kb.Escape)
 	signIn(tokens["reader"])
 	p.waitForText("alice")
-	p.waitForText("token:reader needs the force verb for orders/42")
+	n.call("locks/close", object{"name": "orders/42", "duration": "2h", "by": "maria"}, tokens["operator"])
+	p.waitForText("closed by maria (token:operator) until")
+	p.waitForText("To open it, token:reader needs the force verb for orders/42")
+	p.waitForText("this hold, token:reader needs the force verb for orders/42")
 	p.waitFor("!document.querySelector('main button')")
 	p.goTo("#/cluster")
 	p.waitForText("token:reader needs the admin verb")
@@ -962,7 +965,7 @@ func TestLiveCacheMatchesServer(t *testing.T) {
 	eventually(t, "all short leases have expired", func() bool { return n.status().Locks == 3_000 })
 	p.waitFor("kept.state === 'live' && kept.names.length === 3000")
 	p.waitFor("kept.names === names") // it resumed instead of reloading
-	const differ = `[...kept.locks.values()].filter(l => l.holderCount !== 1 || l.holders.length !== 1 || l.waiterCount || l.waiters.length || l.delayed).length`
+	const differ = `[...kept.locks.values()].filter(l => l.holderCount !== 1 || l.holders.length !== 1 || l.waiterCount || l.waiters.length || l.inLockDelay).length`
 	if n := get(p, chromedp.Evaluate[int](differ)); n != 0 {
 		t.Errorf("%d cached locks differ from the server's state", n)
 	}

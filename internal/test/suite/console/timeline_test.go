@@ -428,16 +428,16 @@ func TestOpenClosedLock(t *testing.T) {
 	p := openPage(t, n, "#/lock/job")
 	p.waitForText("This lock is not held")
 	hold := n.call("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "ann", "holdAtLeast": "90m"}, "")["hold"].(object)
-	p.waitForText("held, closed for another 1h")
+	p.waitForText("held, exclusive, closed until")
 	n.call("locks/release", object{"name": "job", "token": hold["token"]}, "")
 	p.goTo("#/locks")
-	p.waitForText("closed for another 1h")
+	p.waitForMatch(".list .who", `^closed by ann until .* \(minimum hold time\)$`)
 	p.goTo("#/lock/job")
 	p.bars(`^Closed since .* by the grant to ann \(token \d+\), with a minimum hold time of 1h30m\.$`)
-	p.do(click(".nothing button"), chromedp.SendKeys("dialog [name=reason]", "rerun"))
+	p.do(click(openButton), chromedp.SendKeys("dialog [name=reason]", "rerun"))
 	p.do(chromedp.Click("dialog [type=submit]"))
-	p.waitForText("opened by anonymous: rerun")
-	p.bars(`^Closed from .* Broken by anonymous, reason: rerun\.$`)
+	p.waitForText("minimum hold time ended by anonymous: rerun")
+	p.bars(`^Closed from .* Ended by anonymous, reason: rerun\.$`)
 }
 
 // TestOutcomeAndRefusals also checks that a client's text stays text.
