@@ -115,10 +115,10 @@ func TestInferredWait(t *testing.T) {
 	n.enqueue(object{"names": []string{"ledger"}, "owner": "report"})
 	const explanation = `{"lock": {"name": "ledger", "waiterCount": 1}, "waiters": [0], "roots": [3], "cycle": [], "parties": [
 		{"owner": "report", "leaseId": 2, "waits": [],
-			"blockers": [{"name": "ledger", "reason": "held", "holderCount": 1, "limit": 0, "permits": 1, "parties": [1]}]},
+			"blockers": [{"name": "ledger", "reason": "held", "holderCount": 1, "limit": 0, "permits": 1, "parties": [1], "closures": []}]},
 		{"owner": "settlement", "leaseId": 1, "name": "ledger", "token": 1, "waits": [2], "waitsInferred": true, "blockers": []},
 		{"owner": "settlement", "leaseId": 3, "waits": [],
-			"blockers": [{"name": "rates", "reason": "held", "holderCount": 1, "limit": 0, "permits": 1, "parties": [3]}]},
+			"blockers": [{"name": "rates", "reason": "held", "holderCount": 1, "limit": 0, "permits": 1, "parties": [3], "closures": []}]},
 		{"owner": "import", "leaseId": 4, "name": "rates", "token": 2, "waits": [], "blockers": []}]}`
 	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
 		"/v1/locks/explain": func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, explanation) },
