@@ -906,6 +906,10 @@ func TestAccessibility(t *testing.T) {
 	n.hold("exports/daily", "exports-29471520-x7k2p:1")
 	n.call("locks/force-release", object{"name": "exports/daily", "by": "maria"}, "")
 	n.seedJobs()
+	var orders struct {
+		Lock struct{ Holders []struct{ LeaseID uint64 } }
+	}
+	n.read("locks/get?name=orders/42", "", &orders)
 	p := openPage(t, n, "#/locks")
 	if *shots != "" {
 		ctx, cancel := context.WithCancel(p.ctx)
@@ -918,7 +922,7 @@ func TestAccessibility(t *testing.T) {
 	for _, view := range []struct{ at, says, shot string }{
 		{"#/overview", "Mostly behind", "overview"}, {"#/lock/jobs%2Freport", "Last success", "job"}, {"#/workers", "1 failing", "workers"},
 		{"#/locks", "orders/42", "locks"}, {"#/lock/orders%2F42", "The chain ends at", "lock"}, {"#/cluster", "Limits", "cluster"},
-		{"#/leases", "TTL left", ""}, {"#/lease/1", "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
+		{"#/leases", "TTL left", ""}, {fmt.Sprint("#/lease/", orders.Lock.Holders[0].LeaseID), "Holds (1)", ""}, {"#/elections", "10.0.0.7", ""},
 		{"#/locks?owner=billing-1:4711", "holding", ""},
 		{"#/locks?prefix=none", "No matching locks", ""}, {"#/lock/free?since=2025-03-12T01:00:00Z", "This lock is not held", ""},
 	} {

@@ -17,7 +17,8 @@ func openPlot(t *testing.T) *page {
 	n.hold("ledger", "audit")
 	start := time.Date(2025, 3, 12, 9, 0, 0, 0, time.UTC)
 	row := object{
-		"name": "ledger", "waited": "3m", "waits": 2, "holds": 3, "holders": []object{}, "locks": []object{}, "waitedByStep": []string{"0s", "2m", "1m", "0s"},
+		"name": "ledger", "waited": "3m", "waits": 2, "holds": 3, "holders": []object{}, "workloads": []object{}, "locks": []object{},
+		"waitedByStep": []string{"0s", "2m", "1m", "0s"},
 	}
 	profile := object{"rows": []object{row}, "total": row, "since": start, "until": start.Add(4 * time.Minute), "gaps": []object{}, "refusals": []object{}}
 	p := openPage(t, n.intercept(map[string]http.HandlerFunc{
