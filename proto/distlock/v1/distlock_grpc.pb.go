@@ -82,7 +82,7 @@ type LockServiceClient interface {
 	Close(ctx context.Context, in *CloseRequest, opts ...grpc.CallOption) (*CloseResponse, error)
 	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
 	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
-	// A retry could end both a closure and a minimum hold time. Requires feature level 17.
+	// Without since, a retry could end a second closure or minimum hold time. Requires feature level 17.
 	Open(ctx context.Context, in *OpenRequest, opts ...grpc.CallOption) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*SetMetadataResponse, error)
@@ -320,7 +320,7 @@ type LockServiceServer interface {
 	Close(context.Context, *CloseRequest) (*CloseResponse, error)
 	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
 	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
-	// A retry could end both a closure and a minimum hold time. Requires feature level 17.
+	// Without since, a retry could end a second closure or minimum hold time. Requires feature level 17.
 	Open(context.Context, *OpenRequest) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(context.Context, *SetMetadataRequest) (*SetMetadataResponse, error)

@@ -168,10 +168,7 @@ func TestLostOpenKeepsMinHold(t *testing.T) {
 	p.submit(nil)
 	p.waitForMatch("dialog [role=alert]", "it may have been opened")
 	p.submit(nil)
-	p.waitForMatch("dialog [role=alert]", "the lock has changed")
-	if got := opens.Load(); got != 1 {
-		t.Errorf("the page sent Open %d times, want 1", got)
-	}
+	p.waitForMatch("dialog [role=alert]", "already ended or been replaced")
 	p.press(kb.Escape)
 	p.waitForMatch(".closures", "^Closedclosed by ann ")
 	p.do(click(openButton))
@@ -211,4 +208,28 @@ func TestClosureEscapesUserText(t *testing.T) {
 		p.submit(nil)
 		p.waitFor("!document.querySelector('dialog, .closures')")
 	}
+}
+
+// TestResentOpenKeepsMinHold drops the connection after the server has executed Open, so that the browser resends it.
+func TestResentOpenKeepsMinHold(t *testing.T) {
+	n := serve(t).ready()
+	n.call("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "ann", "holdAtLeast": "2h"}, "")
+	n.call("locks/close", object{"name": "job", "duration": "3h", "by": "maria"}, "")
+	var opens atomic.Int32
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.http})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/locks/open" && opens.Add(1) == 1 {
+			proxy.ServeHTTP(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	t.Cleanup(server.CloseClientConnections) // a watch never closes by itself
+	p := openPage(t, &node{t: t, http: strings.TrimPrefix(server.URL, "http://")}, "#/lock/job")
+	p.do(click(openButton))
+	p.submit(nil)
+	p.waitForMatch("dialog [role=alert]", "already ended or been replaced|may have been opened")
+	p.press(kb.Escape)
+	p.waitForMatch(".closures", "^Closedclosed by ann ")
 }

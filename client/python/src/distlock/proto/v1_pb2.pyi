@@ -1162,16 +1162,18 @@ class Obstacle(_message.Message):
     def __init__(self, name: _Optional[str] = ..., position: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., ahead: _Optional[_Iterable[_Union[Waiter, _Mapping]]] = ..., holder_count: _Optional[int] = ..., delay_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., limit: _Optional[int] = ..., grace: bool = ..., min_hold_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., closures: _Optional[_Iterable[_Union[Closure, _Mapping]]] = ...) -> None: ...
 
 class OpenRequest(_message.Message):
-    __slots__ = ["by", "name", "reason", "slot"]
+    __slots__ = ["by", "name", "reason", "since", "slot"]
     BY_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
     SLOT_FIELD_NUMBER: _ClassVar[int]
     by: str
     name: str
     reason: str
+    since: _timestamp_pb2.Timestamp
     slot: str
-    def __init__(self, name: _Optional[str] = ..., slot: _Optional[str] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., slot: _Optional[str] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class OpenResponse(_message.Message):
     __slots__ = []
