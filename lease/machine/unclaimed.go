@@ -26,6 +26,3 @@ func (m *Machine) abandonUnclaimed(c *AbandonUnclaimed) Result {
 	m.by = &abandon.Caller
 	return m.abandonOne(abandon)
 }
-
-// LastPosition is the queue position of the last request.
-func (m *state) LastPosition() uint64 { return m.lastPosition }
