@@ -26,6 +26,8 @@ var commandSynonyms = []synonym{
 	{"new", "create add"},
 	{"add", "create new"},
 	{"keepalive", "keep-alive renew refresh extend"},
+	{"close", "freeze cordon"},
+	{"open", "unfreeze uncordon"},
 	{"history", "log logs"},
 	{"watch", "events monitor subscribe tail"},
 	{"top", "stats contention"},
