@@ -5,6 +5,7 @@ package run
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/distlock/distlock/client"
@@ -52,4 +53,14 @@ func graceObstacle(err error) (client.Obstacle, bool) {
 		}
 	}
 	return client.Obstacle{}, false
+}
+
+// graceError explains a refusal during a grace period, and says when to try again.
+func graceError(o client.Obstacle) error {
+	text := fmt.Sprintf("lock %q not acquired: %s", o.Name, describe.Grace(o.DelayRemaining))
+	if o.MinHoldRemaining == 0 {
+		return fmt.Errorf("%s%s; run the command again after the grace period", text, describe.Closures(o.Closures).Clauses())
+	}
+	closed := describe.Delay(o.MinHoldRemaining, o.MinHoldRemaining, o.Closures)
+	return fmt.Errorf("%s; it is also %s; run the command again after both have ended", text, closed)
 }
