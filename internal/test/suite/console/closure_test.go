@@ -68,7 +68,9 @@ func TestCloseAndOpenLock(t *testing.T) {
 	p.do(click(".cards .danger"))
 	p.waitForMatch("dialog", "A break does not end a closure")
 	p.press(kb.Escape)
-	for view, selector := range map[string]string{"#/locks": ".list .who", "#/elections": ".list .who", "#/overview": ".ranking li", "#/lock/schema": ".queue .why"} {
+	for view, selector := range map[string]string{
+		"#/locks": ".list .who", "#/elections": ".list .who", "#/overview": ".ranking li", "#/lock/schema": ".queue .why",
+	} {
 		p.goTo(view)
 		p.waitForMatch(selector, closed)
 	}

@@ -969,7 +969,8 @@ func TestLiveCacheMatchesServer(t *testing.T) {
 	eventually(t, "all short leases have expired", func() bool { return n.status().Locks == 3_000 })
 	p.waitFor("kept.state === 'live' && kept.names.length === 3000")
 	p.waitFor("kept.names === names") // it resumed instead of reloading
-	const differ = `[...kept.locks.values()].filter(l => l.holderCount !== 1 || l.holders.length !== 1 || l.waiterCount || l.waiters.length || l.inLockDelay).length`
+	const differ = `[...kept.locks.values()]
+		.filter(l => l.holderCount !== 1 || l.holders.length !== 1 || l.waiterCount || l.waiters.length || l.inLockDelay).length`
 	if n := get(p, chromedp.Evaluate[int](differ)); n != 0 {
 		t.Errorf("%d cached locks differ from the server's state", n)
 	}
