@@ -52,7 +52,7 @@ class AbandonResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AcquireRequest(_message.Message):
-    __slots__ = ["actor", "attempt", "hold_at_least", "hold_at_most", "hold_limits", "lease_id", "limit", "lock_delay", "lowest_open_request_id", "metadata", "mode", "names", "owner", "permits", "request_id", "ttl", "wait", "wait_forever"]
+    __slots__ = ["actor", "attempt", "hold_at_least", "hold_at_most", "hold_limits", "lease_id", "limit", "lock_delay", "lowest_open_request_id", "metadata", "mode", "names", "owner", "permits", "request_id", "standby", "ttl", "wait", "wait_forever"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -75,6 +75,7 @@ class AcquireRequest(_message.Message):
     OWNER_FIELD_NUMBER: _ClassVar[int]
     PERMITS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     WAIT_FOREVER_FIELD_NUMBER: _ClassVar[int]
@@ -93,10 +94,11 @@ class AcquireRequest(_message.Message):
     owner: str
     permits: int
     request_id: int
+    standby: bool
     ttl: _duration_pb2.Duration
     wait: _duration_pb2.Duration
     wait_forever: bool
-    def __init__(self, names: _Optional[_Iterable[str]] = ..., mode: _Optional[_Union[Mode, str]] = ..., limit: _Optional[int] = ..., lease_id: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., owner: _Optional[str] = ..., wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., wait_forever: bool = ..., lock_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[int] = ..., lowest_open_request_id: _Optional[int] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., attempt: _Optional[int] = ..., permits: _Optional[int] = ..., hold_at_most: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold_limits: bool = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., mode: _Optional[_Union[Mode, str]] = ..., limit: _Optional[int] = ..., lease_id: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., owner: _Optional[str] = ..., wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., wait_forever: bool = ..., lock_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[int] = ..., lowest_open_request_id: _Optional[int] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., attempt: _Optional[int] = ..., permits: _Optional[int] = ..., hold_at_most: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., hold_limits: bool = ..., hold_at_least: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., standby: bool = ...) -> None: ...
 
 class AcquireResponse(_message.Message):
     __slots__ = ["hold"]
@@ -517,16 +519,18 @@ class FailedReload(_message.Message):
     def __init__(self, what: _Optional[str] = ..., error: _Optional[str] = ..., prevents_start: bool = ...) -> None: ...
 
 class ForceReleaseRequest(_message.Message):
-    __slots__ = ["by", "name", "reason", "token"]
+    __slots__ = ["by", "if_held", "name", "reason", "token"]
     BY_FIELD_NUMBER: _ClassVar[int]
+    IF_HELD_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     by: str
+    if_held: bool
     name: str
     reason: str
     token: int
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., by: _Optional[str] = ..., reason: _Optional[str] = ..., if_held: bool = ...) -> None: ...
 
 class ForceReleaseResponse(_message.Message):
     __slots__ = []
@@ -1395,20 +1399,22 @@ class Restored(_message.Message):
     def __init__(self, at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cluster_id: _Optional[str] = ..., backup_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., tokens_above: _Optional[int] = ..., grace_remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class RevokeRequest(_message.Message):
-    __slots__ = ["by", "lease_id", "own", "postpone", "reason", "resume"]
+    __slots__ = ["by", "highest_token", "lease_id", "own", "postpone", "reason", "resume"]
     BY_FIELD_NUMBER: _ClassVar[int]
+    HIGHEST_TOKEN_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     OWN_FIELD_NUMBER: _ClassVar[int]
     POSTPONE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     RESUME_FIELD_NUMBER: _ClassVar[int]
     by: str
+    highest_token: int
     lease_id: int
     own: bool
     postpone: bool
     reason: str
     resume: bool
-    def __init__(self, lease_id: _Optional[int] = ..., by: _Optional[str] = ..., own: bool = ..., reason: _Optional[str] = ..., postpone: bool = ..., resume: bool = ...) -> None: ...
+    def __init__(self, lease_id: _Optional[int] = ..., by: _Optional[str] = ..., own: bool = ..., reason: _Optional[str] = ..., postpone: bool = ..., resume: bool = ..., highest_token: _Optional[int] = ...) -> None: ...
 
 class RevokeResponse(_message.Message):
     __slots__ = ["freeing"]
