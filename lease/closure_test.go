@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock/fence"
 	"github.com/distlock/distlock/lease/machine"
 )
 
@@ -140,6 +141,8 @@ func TestNewCommandsWaitForTheirLevel(t *testing.T) {
 				t.Errorf("%T returned %v, want a LevelError", op, err)
 			}
 		}
+		go r.Do(t.Context(), &ForceReleaseRequest{Name: "other", IfHeld: true})
+		go r.Do(t.Context(), &RevokeLeaseRequest{Lease: 99, HighestToken: new(fence.Token)})
 		time.Sleep(ClaimTimeout + time.Second)
 		for batches, _ := l.held(); batches > 0; batches, _ = l.held() {
 			p := l.nextBatch()

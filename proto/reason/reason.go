@@ -40,6 +40,7 @@ const (
 	Internal           = "INTERNAL"
 	InvalidArgument    = "INVALID_ARGUMENT"
 	IssuerUnavailable  = "ISSUER_UNAVAILABLE"
+	LeaseChanged       = "LEASE_CHANGED"
 	LeaseEnded         = "LEASE_ENDED"
 	LeaseNotFound      = "LEASE_NOT_FOUND"
 	LevelTooLow        = "LEVEL_TOO_LOW"
@@ -96,6 +97,7 @@ var table = map[string]struct {
 	WaitTimeout:        {codes.Aborted, Final},
 	Deadlock:           {codes.Aborted, Final},
 	RevisionDisagrees:  {codes.Aborted, Final},
+	LeaseChanged:       {codes.Aborted, Final},
 	LeaseEnded:         {codes.FailedPrecondition, Final},
 	NotClosed:          {codes.FailedPrecondition, Final},
 	NotHeld:            {codes.FailedPrecondition, Final},
