@@ -1,6 +1,6 @@
 // The cluster view: members, health and metrics.
 
-import { change } from './api.js';
+import { perform } from './action.js';
 import { consumers } from './consumers.js';
 import { openDialog } from './dialog.js';
 import { bdi, draw, h } from './dom.js';
@@ -73,7 +73,7 @@ function members(status, admin) {
       type: 'button',
       onclick: () => openDialog({
         title: `Transfer leadership to ${m.id}`, action: 'Transfer', text: 'Grants pause briefly. No leases are lost.',
-        run: () => change('cluster/transfer-leadership', { id: m.id }),
+        run: () => perform('cluster/transfer-leadership', { id: m.id }),
         done: () => `Transferred the leadership to ${m.id}.`,
       }),
     }, 'Make leader…')))));

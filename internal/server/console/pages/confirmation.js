@@ -7,8 +7,8 @@ const region = () => document.querySelector('#confirmation');
 
 export const dismissConfirmation = () => render(region());
 
-/** @type {(text: unknown) => void} */
-export function showConfirmation(text) {
-  render(region(), h('i', { class: 'badge met', 'aria-hidden': 'true' }), h('p', {}, text),
+/** @type {(text: unknown, kind?: 'met' | 'failed') => void} */
+export function showConfirmation(text, kind = 'met') {
+  render(region(), h('i', { class: `badge ${kind}`, 'aria-hidden': 'true' }), h('p', {}, text),
     h('button', { type: 'button', 'aria-keyshortcuts': 'Escape', onclick: dismissConfirmation }, 'Dismiss'));
 }

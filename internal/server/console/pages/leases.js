@@ -1,14 +1,14 @@
 // The lease list, and the detail view of a lease with its holds and waits.
 
-import { change, throttled, pages, read } from './api.js';
-import { openDialog } from './dialog.js';
+import { throttled, pages, read } from './api.js';
 import { bdi, h, visible } from './dom.js';
 import { filters } from './filters.js';
 import { section } from './lock.js';
 import { orderOf } from './order.js';
+import { revokeAction } from './revoke.js';
 import { table } from './table.js';
-import { ago, command, count, plural, since, nameList, withSearch } from './format.js';
-import { containing, facts, failedState, mark, metadata, more, emptyState, ownerCell, ownerFacts, ownerLink, remaining, to, ownerFlags } from './views.js';
+import { ago, command, count, plural, since, withSearch } from './format.js';
+import { containing, facts, failedState, mark, metadata, more, emptyState, ownerCell, ownerLink, remaining, to, ownerFlags } from './views.js';
 
 /** The latest listing. It is reused for other filters, unless there are so many leases that the server must filter them. */
 let cache = {};
@@ -123,24 +123,4 @@ function missingLease(failure) {
   if (reason === 'LEASE_NOT_FOUND') return emptyState('No such lease', 'It ended too long ago, or it never existed.');
   if (reason !== 'LEASE_ENDED') return failedState(failure);
   return problem.cause === 'released' ? emptyState('Released', 'This lease ended normally.') : emptyState('Ended', message);
-}
-
-function revokeAction(app, lease, names) {
-  const needed = [...names, ...lease.waitingFor];
-  const may = lease.principal === app.principal || (needed.length ? needed : ['']).every(name => app.may('force', name));
-  if (!may) return h('p', { class: 'quiet' }, 'To revoke this lease, ', bdi(app.principal), ' needs the force verb for all of its locks.');
-  const leaseId = lease.leaseId;
-  const unlisted = lease.holdCount - lease.holds.length; // each of these holds has at least one lock
-  const all = names.length + unlisted;
-  const tokens = lease.holds.map(hold => String(hold.token));
-  return h('p', { class: 'actions' }, h('button', {
-    type: 'button', class: 'danger',
-    onclick: () => openDialog({
-      title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
-      target: [...ownerFacts(lease), tokens.length > 0 && [lease.holdCount > 1 ? 'Tokens' : 'Token', nameList(tokens, lease.holdCount)]],
-      text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions', '.'],
-      run: () => change('leases/revoke', { leaseId, by: app.principal }),
-      done: () => `Revoked lease ${leaseId}.`,
-    }),
-  }, 'Revoke…'));
 }

@@ -2,13 +2,8 @@ package console
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"unicode"
 
@@ -152,23 +147,10 @@ func TestLostOpenKeepsMinHold(t *testing.T) {
 	n := serve(t).ready()
 	n.call("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "ann", "holdAtLeast": "2h"}, "")
 	n.call("locks/close", object{"name": "job", "duration": "3h", "by": "maria"}, "")
-	var opens atomic.Int32
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.http})
-	proxy.ModifyResponse = func(r *http.Response) error {
-		if r.Request.URL.Path == "/v1/locks/open" && opens.Add(1) == 1 {
-			r.StatusCode, r.Body, r.Header = http.StatusBadGateway, http.NoBody, http.Header{}
-		}
-		return nil
-	}
-	server := httptest.NewServer(proxy)
-	t.Cleanup(server.Close)
-	t.Cleanup(server.CloseClientConnections) // a watch never closes by itself
-	p := openPage(t, &node{t: t, http: strings.TrimPrefix(server.URL, "http://")}, "#/lock/job")
+	p := openPage(t, n.interceptFirst("/v1/locks/open", loseResponse), "#/lock/job")
 	p.waitForAll(openButton, "Open…")
 	p.do(click(openButton))
 	p.waitForMatch("dialog", `Endsclosed by maria .*Staysclosed by ann .*\(minimum hold time\).*The lock still stays closed`)
-	p.submit(nil)
-	p.waitForMatch("dialog [role=alert]", "it may have been opened")
 	p.submit(nil)
 	p.waitForMatch("dialog [role=alert]", "already ended or been replaced")
 	p.press(kb.Escape)
@@ -210,28 +192,4 @@ func TestClosureEscapesUserText(t *testing.T) {
 		p.submit(nil)
 		p.waitFor("!document.querySelector('dialog, .closures')")
 	}
-}
-
-// TestResentOpenKeepsMinHold drops the connection after the server has executed Open, so that the browser resends it.
-func TestResentOpenKeepsMinHold(t *testing.T) {
-	n := serve(t).ready()
-	n.call("locks/acquire", object{"names": []string{"job"}, "ttl": "1h", "owner": "ann", "holdAtLeast": "2h"}, "")
-	n.call("locks/close", object{"name": "job", "duration": "3h", "by": "maria"}, "")
-	var opens atomic.Int32
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.http})
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/locks/open" && opens.Add(1) == 1 {
-			proxy.ServeHTTP(httptest.NewRecorder(), r)
-			panic(http.ErrAbortHandler)
-		}
-		proxy.ServeHTTP(w, r)
-	}))
-	t.Cleanup(server.Close)
-	t.Cleanup(server.CloseClientConnections) // a watch never closes by itself
-	p := openPage(t, &node{t: t, http: strings.TrimPrefix(server.URL, "http://")}, "#/lock/job")
-	p.do(click(openButton))
-	p.submit(nil)
-	p.waitForMatch("dialog [role=alert]", "already ended or been replaced|may have been opened")
-	p.press(kb.Escape)
-	p.waitForMatch(".closures", "^Closedclosed by ann ")
 }

@@ -1,0 +1,47 @@
+// The action that revokes a lease.
+
+import { isOwn, perform } from './action.js';
+import { openDialog } from './dialog.js';
+import { bdi, h } from './dom.js';
+import { nameList, plural } from './format.js';
+import { ownerFacts } from './views.js';
+
+/**
+ * @import { Caller } from './action.js'
+ * @typedef {{leaseId: number, owner: string, principal: string, holds: {token: number, locks: {name: string}[]}[], holdCount: number,
+ *   waitingFor: string[], waitingCount: number}} Lease
+ */
+
+const maxListed = 100; // holds or waits that the API lists per lease
+
+/** Returns the button, or else names the missing right. names are the held locks. @type {(app: Caller, lease: Lease, names: string[]) => Node} */
+export function revokeAction(app, lease, names) {
+  if (!mayRevoke(app, lease, [...names, ...lease.waitingFor])) {
+    return h('p', { class: 'quiet' }, 'To revoke this lease, ', bdi(app.principal), ' needs the force verb for all of its locks.');
+  }
+  return h('p', { class: 'actions' }, h('button', { type: 'button', class: 'danger', onclick: () => askRevoke(app, lease, names) }, 'Revoke…'));
+}
+
+/** @type {(app: Caller, lease: Lease, names: string[]) => boolean} */
+function mayRevoke(app, { principal, holds, holdCount, waitingFor, waitingCount }, names) {
+  const hasUnreadable = holds.length < Math.min(holdCount, maxListed) || (waitingCount > 0 && !waitingFor.length);
+  return isOwn(app, principal) || (names.length && !hasUnreadable ? names : ['']).every(name => app.may('force', name));
+}
+
+/** @type {(app: Caller, lease: Lease, names: string[]) => void} */
+function askRevoke(app, lease, names) {
+  const { leaseId, holdCount } = lease;
+  const unlisted = holdCount - lease.holds.length; // each of these holds has at least one lock
+  const all = names.length + unlisted;
+  const tokens = lease.holds.map(hold => hold.token);
+  const highestToken = unlisted ? undefined : Math.max(0, ...tokens);
+  const loss = all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions';
+  openDialog({
+    title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
+    target: [...ownerFacts(lease), tokens.length > 0 && [holdCount > 1 ? 'Tokens' : 'Token', nameList(tokens.map(String), holdCount)]],
+    text: [lease.owner ? bdi(lease.owner) : 'Its owner', ' will immediately lose ', loss, '.', all > 0 && ' Any lock-delay or minimum hold time still applies.'],
+    fields: [['reason', 'Reason, shown to the holder', '']],
+    run: ({ reason }) => perform('leases/revoke', { leaseId, by: app.principal, reason, highestToken }),
+    done: (_, { freeing }) => [`Revoked lease ${leaseId}.`, freeing && ' The server is still freeing its locks.'],
+  });
+}
