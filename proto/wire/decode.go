@@ -159,7 +159,7 @@ func (o *Operations) decodeAcquire(data []byte) bool {
 	r := &o.acquireReq
 	r.Names, r.Mode, r.Limit, r.LeaseId, r.Ttl, r.Owner, r.Wait = r.Names[:0], 0, 0, 0, nil, "", nil
 	r.WaitForever, r.LockDelay, r.RequestId, r.LowestOpenRequestId, r.Actor, r.Attempt, r.Permits = false, nil, 0, 0, "", 0, 0
-	r.HoldAtMost, r.HoldLimits, r.HoldAtLeast = nil, false, nil
+	r.HoldAtMost, r.HoldLimits, r.HoldAtLeast, r.Standby = nil, false, nil, false
 	return fields(data, func(field protowire.Number, number uint64, text []byte) bool {
 		if text == nil {
 			switch field {
@@ -181,6 +181,8 @@ func (o *Operations) decodeAcquire(data []byte) bool {
 				r.Permits = uint32(number)
 			case 17:
 				r.HoldLimits = protowire.DecodeBool(number)
+			case 19:
+				r.Standby = protowire.DecodeBool(number)
 			default:
 				return false
 			}
