@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,6 +23,7 @@ func (s *Server) newExpectationsFile() *reloadable {
 		s.expectations.Store(&list)
 		if s.store != nil { // otherwise open passes them on
 			s.installExpectations(list)
+			return s.manager.Ping(context.Background()) // an idle leader logs them only in its next turn
 		}
 		return nil
 	}}

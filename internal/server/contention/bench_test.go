@@ -36,7 +36,7 @@ func BenchmarkProfile(b *testing.B) {
 		}},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			p := New(record(b, c.active, c.locks), clockwork.NewRealClock(), isElection)
+			p := New(record(b, c.active, c.locks), clockwork.NewRealClock())
 			request := Request{Query: Query{Prefix: "orders/", Until: math.MaxInt64, Limit: 10}}
 			defer debug.SetGCPercent(debug.SetGCPercent(100))
 			extra := extraHeap(b, p, request)

@@ -121,7 +121,7 @@ func (n *naive) compute() {
 	}
 	for _, entries := range waits {
 		e := slices.MaxFunc(entries, func(a, b *history.Entry) int { return n.blockedTicks(a) - n.blockedTicks(b) })
-		if e.Start < n.Since && waitEnd(e) <= n.Until {
+		if e.Start < n.Since && waitEnd(e) <= n.Since {
 			continue
 		}
 		n.reached["several locks"] += len(entries) - 1
@@ -153,11 +153,10 @@ func (n *naive) blockedTicks(e *history.Entry) (ticks int) {
 }
 
 func (n *naive) addWait(row *naiveRow, e *history.Entry) {
-	switch {
-	case e.Start < n.Since:
-		row.OlderWaits++
+	if e.Start < n.Since {
 		n.reached["older"]++
-		return
+	}
+	switch {
 	case waitEnd(e) > n.Until:
 		row.StillWaiting++
 		n.reached["open"]++
@@ -166,7 +165,7 @@ func (n *naive) addWait(row *naiveRow, e *history.Entry) {
 		n.reached["gave up"]++
 	}
 	row.Waits++
-	for at := e.Start; at < min(waitEnd(e), n.Until); at += tick {
+	for at := max(e.Start, n.Since); at < min(waitEnd(e), n.Until); at += tick {
 		n.addTick(row, e.Name, at)
 	}
 }

@@ -1,17 +1,23 @@
 package contention
 
-import "strings"
+import (
+	"net/netip"
+	"strings"
+)
 
 // owners sums the waiting behind each owner.
 type owners struct {
 	byName charges
 	// dropped sums the owners that byName has dropped, by workload, because many small pods can be a large workload.
-	dropped charges
+	dropped    charges
+	hasDropped bool
+	worst      Moment // the hold that caused the most waiting
 }
 
 func (o *owners) reset() {
 	o.byName.reset()
 	o.dropped.reset()
+	o.hasDropped, o.worst = false, Moment{}
 }
 
 func (o *owners) add(c charge) {
@@ -19,12 +25,28 @@ func (o *owners) add(c charge) {
 		return
 	}
 	o.byName.add(c)
+	o.addHold(c.worst)
 	if len(o.byName.list) > maxOwners {
+		o.hasDropped = true
 		o.byName.trim(func(c charge) {
 			c.Name = workloadOf(c.Name)
 			o.addDropped(c)
 		})
 	}
+}
+
+func (o *owners) addHold(m Moment) {
+	if m.isWorseThan(o.worst) {
+		o.worst = m
+	}
+}
+
+// count returns the number of owners, up to maxOwners.
+func (o *owners) count() int {
+	if o.hasDropped {
+		return maxOwners
+	}
+	return len(o.byName.list)
 }
 
 func (o *owners) addDropped(c charge) {
@@ -37,6 +59,8 @@ func (o *owners) addDropped(c charge) {
 }
 
 func (o *owners) addAll(other *owners) {
+	o.hasDropped = o.hasDropped || other.hasDropped
+	o.addHold(other.worst)
 	for _, c := range other.byName.list {
 		o.add(c)
 	}
@@ -60,7 +84,7 @@ func (o *owners) byWorkload(first Share) (result charges) {
 		}
 		sums.add(charge{Share{workload, c.Waited}, c.worst})
 	}
-	standsOut := first.Waited >= 2*rival && first.Waited >= sums.find(firstWorkload).Waited/4
+	standsOut := first.Waited >= 2*rival && first.Waited >= sums.find(firstWorkload).Waited*minBlame
 	isReplaced := make(map[string]bool)
 	for _, c := range o.byName.list {
 		workload := workloadOf(c.Name)
@@ -94,7 +118,8 @@ func withoutProcessID(owner string) string {
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
 // workloadOf returns "audit-*" for "audit-29123456-x2k9p" and for "audit-3.example.com".
-// It returns an owner without a generated suffix unchanged.
+// It returns an owner without a generated suffix unchanged. So it does if the rest would say nothing
+// about the work, as for a machine that is named after its address or ID ("ip-10-0-1-23", "i-0a1b2c3d").
 func workloadOf(owner string) string {
 	host, _, _ := strings.Cut(owner, ".")
 	stem := host
@@ -105,10 +130,18 @@ func workloadOf(owner string) string {
 		}
 		stem = stem[:dash]
 	}
-	if stem == host {
+	if stem == host || len(stem) == 1 || isAddress(host[len(stem)+1:]) {
 		return owner
 	}
 	return stem + "-*"
+}
+
+func isAddress(suffix string) bool {
+	if strings.Count(suffix, "-") != 3 {
+		return false
+	}
+	_, err := netip.ParseAddr(strings.ReplaceAll(suffix, "-", "."))
+	return err == nil
 }
 
 func isWorkload(name string) bool { return strings.HasSuffix(name, "-*") }

@@ -47,6 +47,7 @@ func TestWorkloadOf(t *testing.T) {
 	for owner, want := range map[string]string{
 		"checkout-7d9f8b6c54-zq7wt": "checkout-*", "audit-29123456-wvnnl": "audit-*", "db-migrate-x2k9p": "db-migrate-*", "db-0": "db-*",
 		"api-v2-7d9f8b6c54-zq7wt": "api-v2-*", "web-3.example.com": "web-*", "job-3f2b8c1e-9d4a-4e6f-8a7b-1c2d3e4f5a6b": "job-*",
+		"ip-10-0-1-23.ec2.internal": "ip-10-0-1-23.ec2.internal", "i-0a1b2c3d": "i-0a1b2c3d", "report-2027-01-05-12": "report-*",
 		"nightly-report": "nightly-report", "mail-smtp": "mail-smtp", "web.eu-1": "web.eu-1", "-1": "-1", "web-": "web-", "": "",
 	} {
 		if got := workloadOf(owner); got != want {

@@ -2,6 +2,7 @@ package contention
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -111,10 +112,10 @@ func TestUnreadableLocksAreLeftOut(t *testing.T) {
 
 func TestTimeWithoutListedHolder(t *testing.T) {
 	const second = int64(time.Second)
-	s := newSweep(history.Coverage{Until: 60 * second, Contended: []history.Period{{From: 8 * second, To: 9 * second, Holds: 5}}}, new(requests), isElection)
+	s := newSweep(history.Coverage{Until: 60 * second, Contended: []history.Period{{From: 8 * second, To: 9 * second, Holds: 5}}}, new(requests))
 	s.start("lock")
 	s.add(&history.Span{Owner: "cron", Closed: true, End: 3 * second})
-	s.add(&history.Span{Queued: true, End: 10 * second})
+	s.add(&history.Span{Queued: true, End: 10 * second, CountsUntil: math.MaxInt64})
 	s.add(&history.Span{Counted: 700, Contended: true, Start: 4 * second, End: 6 * second})
 	got := s.finish().result()
 	if got.NoHolder != 7 || got.UnknownHolder != 3 || got.Holds != 700 || got.CountedHolds != 700 || len(got.Holders) != 0 {
@@ -123,31 +124,37 @@ func TestTimeWithoutListedHolder(t *testing.T) {
 }
 
 func TestUncontendedCountsExplainNoWaiting(t *testing.T) {
-	s := newSweep(history.Coverage{Until: 10e9, Counted: []history.Period{{To: 10e9, Holds: 5}}}, new(requests), isElection)
+	s := newSweep(history.Coverage{Until: 10e9, Counted: []history.Period{{To: 10e9, Holds: 5}}}, new(requests))
 	s.start("lock")
 	s.add(&history.Span{Counted: 700, End: 6e9})
-	s.add(&history.Span{Queued: true, Start: 1e9, End: 3e9})
+	s.add(&history.Span{Queued: true, Start: 1e9, End: 3e9, CountsUntil: math.MaxInt64})
 	if got := s.finish().result(); got.NoHolder != 2 || got.TooLow || got.Worst != (Moment{"lock", 1e9, 3e9, 2}) {
 		t.Errorf("row = %+v, want exactly 2 s without a holder, as the worst moment", got)
 	}
 }
 
-func TestStandbysAddNoTime(t *testing.T) {
+func TestHoldersShareTheBlameBelowAQuarter(t *testing.T) {
 	withRig(t, func(r *rig) {
-		stepDown := r.acquire("scheduler-1", "leader/a")
-		r.acquire("scheduler-2", "leader/a")
-		r.acquire("scheduler-3", "leader/a")
-		time.Sleep(time.Second)
-		request := everything()
-		request.Since = now()
-		r.acquire("scheduler-4", "leader/a")
-		r.acquire("slow", "orders")
-		r.acquire("web", "orders")
-		time.Sleep(time.Second)
-		stepDown()
-		p := r.profile(request)
-		if rowNames(p) != "orders leader/*" || p.Rows[1].Sums != (Sums{Standbys: 2, Holds: 2}) || p.Total.Waited != 1 || p.Total.Standbys != 2 {
-			r.Errorf("rows = %+v, want 1 s on orders, and two standbys without any other figure", p.Rows)
+		block := func(owner string, seconds time.Duration) Moment {
+			since, release, giveUp := now(), r.acquire(owner, "ledger"), r.acquire("web", "ledger")
+			time.Sleep(seconds * time.Second)
+			giveUp()
+			release()
+			return Moment{"ledger", since, now(), float64(seconds)}
+		}
+		for range 4 {
+			block("checkout", 1)
+		}
+		longest := block("9f3a", 3)
+		for _, task := range numbered("c0ffee%d", 5) {
+			block(task, 2)
+		}
+		if row := r.profile(everything()).Rows[0]; row.SharedBy != 7 || row.Worst != longest {
+			r.Errorf("shared by %d with the worst hold %+v, want 7 and %+v", row.SharedBy, row.Worst, longest)
+		}
+		block("checkout", 1)
+		if row := r.profile(everything()).Rows[0]; row.SharedBy != 0 || row.Worst.waited != 1 {
+			r.Errorf("shared by %d with the worst hold %+v, want a hold of checkout, which has 5 s of 18", row.SharedBy, row.Worst)
 		}
 	})
 }

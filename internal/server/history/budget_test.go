@@ -123,7 +123,7 @@ func TestEarlierCountsMayHideWaits(t *testing.T) {
 	written := meta{Counted: []Period{{1, 2, 3}}}
 	var current coder
 	written.code(&current)
-	withoutContended := current.buf[:len(current.buf)-1]
+	withoutContended := current.buf[:len(current.buf)-3] // and the two later fields
 	for want, value := range [][]byte{current.buf, withoutContended} {
 		var read meta
 		read.code(&coder{buf: value, decoding: true})
@@ -138,5 +138,18 @@ func TestTopPrefix(t *testing.T) {
 		if got := topPrefix(name); got != want {
 			t.Errorf("topPrefix(%q) = %q, want %q", name, got, want)
 		}
+	}
+}
+
+// A wait that outlasts its window is listed, so the budget must not wait for its end.
+func TestWaitIsChargedWhenItBegins(t *testing.T) {
+	f := new(floodedWindow)
+	for i := range machine.RequestID(burst/perHold) + 1 {
+		f.event(machine.Event{Kind: machine.EventQueued, Request: i + 1}, "busy/a")
+	}
+	f.window = window{}
+	f.hold("busy/a", 0)
+	if got := f.hold("busy/a", 2); got != 0 {
+		t.Errorf("%d holds are listed beyond the budget, want 0", got)
 	}
 }

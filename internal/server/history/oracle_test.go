@@ -179,7 +179,7 @@ func (o *oracle) observe(name string, cause machine.EndCause, by string) {
 	}
 	for _, w := range lock.Waiters {
 		if e := entry(w.Lease, w.Request, w.Owner, w.Principal, w.Mode); !e.Queued {
-			e.Queued, e.WaitedFor = true, slices.Clone(holders[:min(len(holders), maxWaitedFor)])
+			e.Queued, e.couldDeclare, e.WaitedFor = true, true, slices.Clone(holders[:min(len(holders), maxWaitedFor)])
 		}
 	}
 }
@@ -221,7 +221,7 @@ func matches(got, want Entry, inGap func(stamp int64) bool) bool {
 		}
 	}
 	if got.order&foundInView != 0 && !got.Queued {
-		want.Queued, want.Start = false, want.Granted
+		want.Queued, want.couldDeclare, want.Start = false, false, want.Granted
 	}
 	if got.order&foundInView != 0 || inGap(want.Granted) || got.EndUnknown {
 		if slices.ContainsFunc(got.WaitedFor, func(h Holder) bool { return !slices.Contains(want.WaitedFor, h) }) {

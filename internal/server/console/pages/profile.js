@@ -9,7 +9,7 @@ import { Failure, read, serverNow } from './api.js';
  * @typedef {{lock: string, since: string, until: string}} Moment
  * @typedef {{name: string, isPrefix: boolean, waited: string, waits: number, gaveUp: number, stillWaiting: number, olderWaits: number, holds: number,
  *   countedHolds: number, holders: Share[], noHolder?: string, unknownHolder?: string, locks: Share[], waitedByStep: string[],
- *   standbys: number, workloads: Share[], tooLow: boolean, worst?: Moment}} Row
+ *   standbys: number, workloads: Share[], tooLow: boolean, worst?: Moment, sharedBy: number}} Row
  * @typedef {{rows: Row[], rowCount: number, total: Row, since: string, until: string, historySince: string, gaps: Gap[], shortened: boolean,
  *   refusals: {name: string, count: number, since: string}[]}} Contention
  */

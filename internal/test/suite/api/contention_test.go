@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -41,11 +43,41 @@ func TestContentionOverHTTP(t *testing.T) {
 			}
 		}
 		r.Clock.Advance(15 * time.Minute)
-		if total := contentionOf(rig.Soon(t), r, &pb.ContentionRequest{}).GetTotal(); total.GetWaits() != 0 || total.GetOlderWaits() != 1 {
-			t.Errorf("total after 16 minutes = %v, want only an older wait", total)
+		if total := contentionOf(rig.Soon(t), r, &pb.ContentionRequest{}).GetTotal(); total.GetWaits() != 1 || total.GetWaited().AsDuration() != 15*time.Minute {
+			t.Errorf("total after 16 minutes = %v, want one wait that fills the period", total)
 		}
 		if text, _ := r.Scrape("/metrics"); strings.Contains(text, "Contention") || !strings.Contains(text, "LockService/Acquire") {
 			t.Error("the latency metric must include Acquire and exclude Contention")
+		}
+	})
+}
+
+func TestExpectationCoversWaitsFromWhenItIsAdded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "expectations.yaml")
+		write := func(text string) {
+			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		write("[]")
+		r := rig.Start(t, rig.Durable(t.TempDir()), rig.WithHistory, func(c *server.Config) { c.Expectations = file }).AwaitNewestLevel()
+		r.Acquire("scheduler", time.Hour)
+		for _, isDeclared := range []bool{false, true} {
+			r.Queue(t.Context(), r.Locks(), &pb.AcquireRequest{Names: []string{"scheduler"}, Ttl: rig.Span(time.Hour), WaitForever: true, Standby: isDeclared})
+		}
+		for _, step := range []struct{ file, want string }{
+			{"[]", "1m0s 1"}, {"- {lock: scheduler, vacant-at-most: 1m}", "1m0s 2"}, {"[]", "2m0s 1"},
+		} {
+			write(step.file)
+			r.Reload()
+			synctest.Wait()
+			r.Clock.Advance(time.Minute)
+			synctest.Wait()
+			total := contentionOf(rig.Soon(t), r, &pb.ContentionRequest{}).GetTotal()
+			if got := fmt.Sprint(total.GetWaited().AsDuration().Round(time.Second), total.GetStandbys()); got != step.want {
+				t.Errorf("with %s, waiting time and standbys = %s, want %s", step.file, got, step.want)
+			}
 		}
 	})
 }

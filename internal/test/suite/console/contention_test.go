@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 )
@@ -33,6 +34,20 @@ func TestContentionDrillsDown(t *testing.T) {
 
 	p.do(click(".profile td.on a"))
 	p.waitForText("distlock lock history orders/eu/1 --since ")
+}
+
+// TestContentionCountsAllButStandbys selects a period that starts after both waits. Only one of them is a standby's.
+func TestContentionCountsAllButStandbys(t *testing.T) {
+	n := serve(t, "--data-dir", filepath.Join(t.TempDir(), "data")).ready()
+	n.hold("scheduler", "leader")
+	n.enqueue(object{"names": []string{"scheduler"}, "standby": true})
+	n.hold("deploy", "ci")
+	n.enqueue(object{"names": []string{"deploy"}})
+	p := openPage(t, n, "#/overview?since="+time.Now().UTC().Format(time.RFC3339Nano))
+	p.waitForAll(".profile td.name", "deploy")
+	p.waitForAll(".profile td.behind", "ci 100%")
+	p.waitForText("Not included: 1 standby.")
+	p.waitForText("If these are standbys, declare them with Elect or --signal-command-only")
 }
 
 // fakeProfile runs a script with a fake clock and a fake server, which sends the bodies in responses. tick lets time pass.
@@ -76,6 +91,10 @@ func TestContentionWithFakeServer(t *testing.T) {
 			gaps: [{since, counted: 7}]}))) && !view.render().querySelector('.missing')`, "true"},
 		{"too low", "return tick(0, result({rows: [row('a')], total: row('', {tooLow: true})}))", "figures are too low"},
 		{"standbys", "return tick(0, result({total: row('', {standbys: 12})}))", "12 standbys"},
+		{"shared blame", `const worst = {lock: 'a', since, until}, workloads = [{name: 'checkout', waited: '0.7s'}];
+			await tick(0, result({rows: [row('a', {worst, workloads, sharedBy: 41, noHolder: '1s'})]}));
+			const cell = view.render().querySelector('td.behind');
+			return [cell.textContent, decodeURIComponent(cell.querySelector('a').hash).split('&').at(-1)]`, "41 holders 90%,behind=*"},
 		{"workload", "return tick(0, result({rows: [row('a', {holders: [{name: 'db-0', waited: '1s'}], " +
 			"workloads: [{name: 'audit-*', waited: '8.4s'}]})]}))", "audit-* 84%"},
 		{"main lock", "return tick(0, result({rows: [row('a/', {isPrefix: true, locks: [{name: 'a/1', waited: '1s'}]})]}))", "a/1 10%"},

@@ -356,7 +356,7 @@ class ContentionResponse(_message.Message):
     def __init__(self, rows: _Optional[_Iterable[_Union[ContentionRow, _Mapping]]] = ..., row_count: _Optional[int] = ..., total: _Optional[_Union[ContentionRow, _Mapping]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., history_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., gaps: _Optional[_Iterable[_Union[HistoryGap, _Mapping]]] = ..., shortened: bool = ..., node_id: _Optional[str] = ..., refusals: _Optional[_Iterable[_Union[Refusals, _Mapping]]] = ..., continue_token: _Optional[str] = ..., entries_read: _Optional[int] = ...) -> None: ...
 
 class ContentionRow(_message.Message):
-    __slots__ = ["counted_holds", "gave_up", "holders", "holds", "is_prefix", "locks", "name", "no_holder", "older_waits", "standbys", "still_waiting", "too_low", "unknown_holder", "waited", "waited_by_step", "waits", "workloads", "worst"]
+    __slots__ = ["counted_holds", "gave_up", "holders", "holds", "is_prefix", "locks", "name", "no_holder", "older_waits", "shared_by", "standbys", "still_waiting", "too_low", "unknown_holder", "waited", "waited_by_step", "waits", "workloads", "worst"]
     COUNTED_HOLDS_FIELD_NUMBER: _ClassVar[int]
     GAVE_UP_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
@@ -366,6 +366,7 @@ class ContentionRow(_message.Message):
     NAME_FIELD_NUMBER: _ClassVar[int]
     NO_HOLDER_FIELD_NUMBER: _ClassVar[int]
     OLDER_WAITS_FIELD_NUMBER: _ClassVar[int]
+    SHARED_BY_FIELD_NUMBER: _ClassVar[int]
     STANDBYS_FIELD_NUMBER: _ClassVar[int]
     STILL_WAITING_FIELD_NUMBER: _ClassVar[int]
     TOO_LOW_FIELD_NUMBER: _ClassVar[int]
@@ -384,6 +385,7 @@ class ContentionRow(_message.Message):
     name: str
     no_holder: _duration_pb2.Duration
     older_waits: int
+    shared_by: int
     standbys: int
     still_waiting: int
     too_low: bool
@@ -393,7 +395,7 @@ class ContentionRow(_message.Message):
     waits: int
     workloads: _containers.RepeatedCompositeFieldContainer[ContentionShare]
     worst: ContentionMoment
-    def __init__(self, name: _Optional[str] = ..., is_prefix: bool = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits: _Optional[int] = ..., gave_up: _Optional[int] = ..., still_waiting: _Optional[int] = ..., older_waits: _Optional[int] = ..., holds: _Optional[int] = ..., counted_holds: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., no_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., unknown_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., waited_by_step: _Optional[_Iterable[_Union[_duration_pb2.Duration, _Mapping]]] = ..., standbys: _Optional[int] = ..., workloads: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., too_low: bool = ..., worst: _Optional[_Union[ContentionMoment, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., is_prefix: bool = ..., waited: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits: _Optional[int] = ..., gave_up: _Optional[int] = ..., still_waiting: _Optional[int] = ..., older_waits: _Optional[int] = ..., holds: _Optional[int] = ..., counted_holds: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., no_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., unknown_holder: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., waited_by_step: _Optional[_Iterable[_Union[_duration_pb2.Duration, _Mapping]]] = ..., standbys: _Optional[int] = ..., workloads: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., too_low: bool = ..., worst: _Optional[_Union[ContentionMoment, _Mapping]] = ..., shared_by: _Optional[int] = ...) -> None: ...
 
 class ContentionShare(_message.Message):
     __slots__ = ["name", "waited"]
