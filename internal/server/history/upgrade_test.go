@@ -12,10 +12,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// TestReleasedFileIsRead uses a file that release 1fb0b80 wrote, which has no index, slots, recalls
-// or clock steps.
-func TestReleasedFileIsRead(t *testing.T) {
-	compressed, err := os.Open("testdata/1fb0b80.db.gz")
+// withReleasedFile starts a rig on the file that a release wrote.
+func withReleasedFile(t *testing.T, release string, test func(r *rig, old meta)) {
+	compressed, err := os.Open("testdata/" + release + ".db.gz")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +40,14 @@ func TestReleasedFileIsRead(t *testing.T) {
 		r.cfg.Identity = old.meta.Identity
 		time.Sleep(time.Until(time.Unix(0, old.meta.Stamp)))
 		r.start()
+		test(r, old.meta)
+	})
+}
 
+// TestReleasedFileIsRead uses a file that release 1fb0b80 wrote, which has no index, slots, recalls
+// or clock steps.
+func TestReleasedFileIsRead(t *testing.T) {
+	withReleasedFile(t, "1fb0b80", func(r *rig, old meta) {
 		page := r.query(Query{Limit: 2})
 		var got []string
 		for _, e := range page.Entries {
@@ -54,9 +60,28 @@ func TestReleasedFileIsRead(t *testing.T) {
 		if !slices.Equal(got, want) || len(page.Gaps)+len(page.Steps) > 0 || r.logs.Len() > 0 {
 			r.Errorf("entries = %q, want %q; gaps %v, steps %v, logs %v", got, want, page.Gaps, page.Steps, r.logs.All())
 		}
-		events, err := r.Events(r.Context(), 1, old.meta.Revision+1)
+		events, err := r.Events(r.Context(), 1, old.Revision+1)
 		if err != nil || len(events.Events) != 7 || events.Events[1].Kind != machine.EventRecalled {
 			r.Errorf("events = %+v, %v; want 7, with the recall second", events, err)
+		}
+	})
+}
+
+func TestReleasedWaitsAreUnclassified(t *testing.T) {
+	withReleasedFile(t, "f646a4f7", func(r *rig, _ meta) {
+		scanner, err := r.Scan(r.Context(), Query{Until: forever})
+		if err != nil {
+			r.Fatal(err)
+		}
+		spans, err := scanner.Next(r.Context())
+		var got []string
+		for _, s := range spans {
+			if s.Queued && s.CountsUntil == s.Start+int64(maxUnclassifiedWait) {
+				got = append(got, s.Name)
+			}
+		}
+		if want := []string{"leader", "orders", "service"}; err != nil || len(spans) != 6 || !slices.Equal(got, want) {
+			r.Errorf("%d spans with unclassified waits for %q, %v; want 6 with %q", len(spans), got, err, want)
 		}
 	})
 }
