@@ -12,42 +12,41 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// withReleasedFile starts a rig on the file that a release wrote.
-func withReleasedFile(t *testing.T, release string, test func(r *rig, old meta)) {
+// restartOnReleasedFile restarts on the file that a release wrote.
+func (r *rig) restartOnReleasedFile(release string) meta {
 	compressed, err := os.Open("testdata/" + release + ".db.gz")
 	if err != nil {
-		t.Fatal(err)
+		r.Fatal(err)
 	}
 	defer compressed.Close()
 	reader, err := gzip.NewReader(compressed)
 	if err != nil {
-		t.Fatal(err)
+		r.Fatal(err)
 	}
 	data, err := io.ReadAll(reader)
 	if err != nil {
-		t.Fatal(err)
+		r.Fatal(err)
 	}
-	withRig(t, nil, func(r *rig) {
-		r.Close(r.Context())
-		if err := os.WriteFile(r.cfg.Path, data, 0o600); err != nil {
-			r.Fatal(err)
-		}
-		old := file{cfg: r.cfg}
-		if err := old.open(); err != nil {
-			r.Fatal(err)
-		}
-		old.close()
-		r.cfg.Identity = old.meta.Identity
-		time.Sleep(time.Until(time.Unix(0, old.meta.Stamp)))
-		r.start()
-		test(r, old.meta)
-	})
+	r.Close(r.Context())
+	if err := os.WriteFile(r.cfg.Path, data, 0o600); err != nil {
+		r.Fatal(err)
+	}
+	old := file{cfg: r.cfg}
+	if err := old.open(); err != nil {
+		r.Fatal(err)
+	}
+	old.close()
+	r.cfg.Identity = old.meta.Identity
+	time.Sleep(time.Until(time.Unix(0, old.meta.Stamp)))
+	r.start()
+	return old.meta
 }
 
 // TestReleasedFileIsRead uses a file that release 1fb0b80 wrote, which has no index, slots, recalls
 // or clock steps.
 func TestReleasedFileIsRead(t *testing.T) {
-	withReleasedFile(t, "1fb0b80", func(r *rig, old meta) {
+	withRig(t, nil, func(r *rig) {
+		old := r.restartOnReleasedFile("1fb0b80")
 		page := r.query(Query{Limit: 2})
 		var got []string
 		for _, e := range page.Entries {
@@ -68,7 +67,8 @@ func TestReleasedFileIsRead(t *testing.T) {
 }
 
 func TestReleasedWaitsAreUnclassified(t *testing.T) {
-	withReleasedFile(t, "f646a4f7", func(r *rig, _ meta) {
+	withRig(t, nil, func(r *rig) {
+		r.restartOnReleasedFile("f646a4f7")
 		scanner, err := r.Scan(r.Context(), Query{Until: forever})
 		if err != nil {
 			r.Fatal(err)
