@@ -74,9 +74,9 @@ func TestOverviewLooksFurtherBack(t *testing.T) {
 func TestStandbysRankLast(t *testing.T) {
 	n := serve(t, "--expectations", expectationsFile(t, "- {lock: declared, vacant-at-most: 1m}")).ready()
 	n.call("locks/acquire", object{"names": []string{"elected"}, "ttl": "1h", "metadata": object{"value": "a:80"}}, "")
-	n.enqueue(object{"names": []string{"elected"}})
+	n.enqueue(object{"names": []string{"elected"}, "standby": true})
 	for _, name := range []string{"declared", "deploy"} {
-		n.hold(name, "alice")
+		n.take(name, object{"ttl": "1h", "metadata": object{"value": "v1"}}) // a holder's value makes nobody a standby
 		n.enqueue(object{"names": []string{name}})
 	}
 	p := openPage(t, n, "")

@@ -1580,7 +1580,7 @@ class Verdict(_message.Message):
     def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., rules: _Optional[str] = ..., declared: bool = ..., met: bool = ..., cause: _Optional[str] = ..., reason: _Optional[str] = ..., last_success_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Waiter(_message.Message):
-    __slots__ = ["actor", "lease_ended", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since"]
+    __slots__ = ["actor", "lease_ended", "lease_id", "limit", "metadata", "mode", "owner", "permits", "principal", "reason", "since", "standby"]
     class MetadataEntry(_message.Message):
         __slots__ = ["key", "value"]
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1599,6 +1599,7 @@ class Waiter(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_FIELD_NUMBER: _ClassVar[int]
     actor: str
     lease_ended: bool
     lease_id: int
@@ -1610,7 +1611,8 @@ class Waiter(_message.Message):
     principal: str
     reason: WaitReason
     since: _timestamp_pb2.Timestamp
-    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., lease_ended: bool = ...) -> None: ...
+    standby: bool
+    def __init__(self, lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., limit: _Optional[int] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., reason: _Optional[_Union[WaitReason, str]] = ..., lease_ended: bool = ..., standby: bool = ...) -> None: ...
 
 class WatchRequest(_message.Message):
     __slots__ = ["from_revision", "prefix"]
