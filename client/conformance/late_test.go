@@ -21,6 +21,7 @@ type request struct {
 	kind      string // the operation name in the stream protocol
 	encoded   []byte // the request in any encoding, which is searched for lock names
 	waitsOnly bool   // it is a keep_alive that names no lease
+	isStandby bool   // it is an acquire that declares a standby
 }
 
 // grpcRequest describes an operation's request message, which may consist of unknown fields.
@@ -30,6 +31,10 @@ func grpcRequest(kind string, m proto.Message) request {
 	var renewal pb.KeepAliveRequest
 	if kind == "keep_alive" && proto.Unmarshal(r.encoded, &renewal) == nil {
 		r.waitsOnly = len(renewal.GetLeaseIds()) == 0
+	}
+	var acquire pb.AcquireRequest
+	if kind == "acquire" && proto.Unmarshal(r.encoded, &acquire) == nil {
+		r.isStandby = acquire.GetStandby()
 	}
 	return r
 }

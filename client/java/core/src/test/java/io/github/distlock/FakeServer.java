@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.util.List;
@@ -18,7 +19,7 @@ final class FakeServer implements AutoCloseable {
     FakeServer(HttpHandler handler) throws IOException {
         server.createContext("/", exchange -> {
             paths.add(exchange.getRequestURI().getPath());
-            exchange.getRequestBody().readAllBytes();
+            exchange.setStreams(new ByteArrayInputStream(exchange.getRequestBody().readAllBytes()), null);
             handler.handle(exchange);
         });
         server.start();
