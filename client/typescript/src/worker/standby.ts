@@ -1,3 +1,4 @@
+import { DistlockError } from "../errors.js";
 import type { Signal } from "./cancellation.js";
 import type { Transient } from "./failure.js";
 import type { Servers } from "./servers.js";
@@ -18,4 +19,9 @@ export async function acceptsStandbys(servers: Servers, deadline: number, signal
   } catch {
     return false; // the acquisition reports an outage or a cancellation
   }
+}
+
+/** Reports whether a server does not know the field, because an older one has replaced the cluster during the wait. */
+export function rejectsStandby(error: unknown): boolean {
+  return error instanceof DistlockError && error.problem?.field === "standby";
 }
