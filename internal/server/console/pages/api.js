@@ -38,8 +38,11 @@ const requestTimeout = 10_000; // ms; does not apply to streams
 
 let skew = 0; // ms by which the server's clock is ahead of the browser's
 
-/** @returns {number} the server's time in ms, to within about a second */
-export const serverNow = () => Date.now() + skew;
+/** Converts a time from Date.now to the server's clock, to within about a second. @type {(time: number) => number} */
+export const toServerTime = time => time + skew;
+
+/** @returns {number} the server's time in ms */
+export const serverNow = () => toServerTime(Date.now());
 
 /**
  * Adjusts skew as little as a response's Date header requires. The header is truncated to seconds.

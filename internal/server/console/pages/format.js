@@ -1,5 +1,6 @@
 // Formats times and commands as the command line does.
 
+import { serverNow, toServerTime } from './api.js';
 import { bdi, h, hidden, visible } from './dom.js';
 
 const units = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, 'µs': 1e-3, ns: 1e-6 };
@@ -33,10 +34,11 @@ function withTooltip(time, text) {
   return h('time', { datetime: at.toISOString(), title: `${local.format(at)}\n${at.toISOString()}` }, text);
 }
 
-/** Shows the time elapsed since time. */
+/** Shows the time elapsed since a timestamp from the server, or since a number from Date.now. @param {string | number} time */
 export function since(time, after = '') {
-  const past = Math.max(Math.floor((Date.now() - new Date(time)) / 1_000), 0) * 1_000;
-  return withTooltip(time, after && !past ? 'just now' : short(past).replace('.0', '') + after);
+  const start = typeof time === 'number' ? toServerTime(time) : Date.parse(time);
+  const past = Math.max(Math.floor((serverNow() - start) / 1_000), 0) * 1_000;
+  return withTooltip(start, after && !past ? 'just now' : short(past).replace('.0', '') + after);
 }
 
 const dayAndMinute = new Intl.DateTimeFormat(undefined, { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
@@ -44,8 +46,13 @@ const dayAndMinute = new Intl.DateTimeFormat(undefined, { month: 'short', day: '
 /** Shows a local day and time. @type {(time: string) => Node} */
 export const localTime = time => withTooltip(time, dayAndMinute.format(new Date(time)));
 
-/** Shows how much time is left. */
-export const until = (time, now = Date.now()) => withTooltip(time, short(new Date(time) - now));
+const withZone = new Intl.DateTimeFormat('en', { timeZoneName: 'short' });
+
+/** Names the browser's time zone at a time, for the axis of a chart. @type {(time: number) => string} */
+export const zoneNote = time => `Times in ${withZone.formatToParts(time).find(part => part.type === 'timeZoneName').value}`;
+
+/** Shows how much time is left until a timestamp from the server. @type {(time: string) => Node} */
+export const until = time => withTooltip(time, short(Date.parse(time) - serverNow()));
 
 /** Shows how long ago something was. */
 export const ago = time => since(time, ' ago');

@@ -1,6 +1,7 @@
 // A plot of stacked bars over time, and the colors of its series.
 
 import { draw, h } from './dom.js';
+import { zoneNote } from './format.js';
 import { sumsOf } from './plot-cursor.js';
 import { ticks } from './timeline.js';
 
@@ -49,7 +50,7 @@ export function stackedPlot(plot, cursor) {
   /** @type {(time: number) => number} */
   const x = time => 100 * (Math.min(Math.max(time, from), to) - from) / (to - from);
   return h('figure', { class: 'plot' },
-    h('figcaption', {}, label),
+    h('figcaption', {}, label, ' ', h('span', { class: 'zone' }, zoneNote(to))),
     h('div', { class: 'area', 'aria-label': `${label}: at most ${axisNumber(peak)}`, ...cursor.properties(plot) },
       h('div', { class: 'levels' }, [top, top / 2, 0].map(level => h('div', {}, h('span', {}, axisNumber(level))))),
       gaps.map(({ since, until }) => {

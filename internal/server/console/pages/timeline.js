@@ -2,7 +2,7 @@
 
 import { Failure, isRealGap, recentHistory, serverNow, startOf } from './api.js';
 import { bdi, h, visible } from './dom.js';
-import { command, count, halved, milliseconds, outcomeText, plural, short } from './format.js';
+import { command, count, halved, milliseconds, outcomeText, plural, short, zoneNote } from './format.js';
 import { isUnannounced } from './outage.js';
 import { latestHolds } from './outcome.js';
 import { Period } from './period.js';
@@ -165,6 +165,7 @@ export class Timeline {
     };
     const kinds = new Set(bars.flatMap(bar => segments(bar).map(([kind]) => kind)));
     return [
+      h('p', { class: 'zone' }, zoneNote(to)),
       h('div', { class: 'chart' },
         h('div', { 'aria-hidden': 'true' }, rows.map(({ name, isOwner, height }) =>
           h('div', { class: 'owner', tall: height }, isOwner ? h('span', { title: visible(name) }, halved(name)) : h('span', { class: 'quiet' }, name)))),
