@@ -26,7 +26,9 @@ export class Aim {
     document.body.append(this.#notice);
     const on = (types, listener) => types.forEach(type => addEventListener(type, listener, { capture: true, passive: true }));
     on(['pointermove', 'pointerdown'], e => this.#start(e, () => new DOMRect(e.clientX, e.clientY)));
-    on(['touchstart', 'touchmove', 'touchend'], e => this.#start(e, () => new DOMRect(0, 0, innerWidth, innerHeight))); // a finger can land anywhere next
+    const viewport = () => new DOMRect(0, 0, innerWidth, innerHeight); // a finger can land anywhere next
+    on(['touchstart', 'touchmove'], e => this.#start(e, viewport));
+    on(['touchend'], e => this.#area && this.#start(e, viewport)); // unless lifting the finger was an action
     on(['keydown'], e => navigationKeys.includes(e.key) && this.#start(e, () => document.activeElement.getBoundingClientRect()));
     on(['click', 'input', 'change', 'hashchange', 'resize'], () => {
       this.#mustRender = true;

@@ -32,7 +32,7 @@ export class PlotCursor {
       'aria-description': 'Shift and the arrow keys select a period, and Enter zooms in.',
       onpointerdown: redrawing(e => this.#onPress(e, plot)),
       onpointermove: redrawing(e => this.#onMove(e, plot)),
-      onpointerup: redrawing(() => this.#onRelease(plot)),
+      onpointerup: redrawing(e => this.#onRelease(e, plot)),
       onpointercancel: redrawing(() => this.#clear()),
       onpointerleave: redrawing(e => e.pointerType !== 'touch' && this.#clear()), // the values of a tap stay until the next one
       onfocus: redrawing(e => e.target.matches(':focus-visible') && this.#moveByKey(peakStep(plot), false)),
@@ -89,10 +89,11 @@ export class PlotCursor {
 
   #clear() { this.#step = this.#anchor = this.#press = null; }
 
-  /** @param {Plot} plot */
-  #zoom(plot) {
+  /** @param {Event} e @param {Plot} plot */
+  #zoom(e, plot) {
     const [since, until] = this.#period(plot);
     this.#clear();
+    e.currentTarget.dispatchEvent(new Event('change')); // resumes paused updates, as any other control does
     plot.onZoom({ since, until });
   }
 
@@ -114,9 +115,9 @@ export class PlotCursor {
     }
   }
 
-  /** @param {Plot} plot */
-  #onRelease(plot) {
-    if (this.#press && this.#anchor !== null) this.#zoom(plot);
+  /** @param {PointerEvent} e @param {Plot} plot */
+  #onRelease(e, plot) {
+    if (this.#press && this.#anchor !== null) this.#zoom(e, plot);
     this.#press = null;
   }
 
@@ -125,7 +126,7 @@ export class PlotCursor {
     if (e.altKey || e.ctrlKey || e.metaKey) return;
     const step = this.#step ??= peakStep(plot), last = lastStep(plot);
     const next = { ArrowLeft: step - 1, ArrowDown: step - 1, ArrowRight: step + 1, ArrowUp: step + 1, Home: 0, End: last }[e.key];
-    if (e.key === 'Enter') this.#zoom(plot);
+    if (e.key === 'Enter') this.#zoom(e, plot);
     else if (e.key === 'Escape') this.#clear();
     else if (next === undefined) return;
     else this.#moveByKey(Math.min(Math.max(next, 0), last), e.shiftKey);
