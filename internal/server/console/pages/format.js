@@ -3,12 +3,12 @@
 import { serverNow, toServerTime } from './api.js';
 import { bdi, h, hidden, visible } from './dom.js';
 
-const units = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, 'µs': 1e-3, ns: 1e-6 };
+const units = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1, 'µs': 1e-3, ns: 1e-6 };
 
 /** Parses a duration such as "1m30s" into milliseconds. */
 export function milliseconds(text) {
   let sum = 0;
-  for (const [, n, unit] of (text ?? '').matchAll(/([\d.]+)(ms|µs|ns|h|m|s)/g)) sum += n * units[unit];
+  for (const [, n, unit] of (text ?? '').matchAll(/([\d.]+)(ms|µs|ns|d|h|m|s)/g)) sum += n * units[unit];
   return sum;
 }
 

@@ -1,7 +1,7 @@
 // The period that a chart covers, and the fields that select it. The URL stores it as the since and until of distlock lock history.
 
 import { serverNow } from './api.js';
-import { h } from './dom.js';
+import { bdi, h } from './dom.js';
 import { milliseconds } from './format.js';
 
 const presets = new Map([['15m', '15 minutes'], ['1h', 'hour'], ['6h', '6 hours'], ['24h', '24 hours'], ['168h', '7 days']]);
@@ -12,18 +12,43 @@ const localInput = time => new Date(time - new Date(time).getTimezoneOffset() * 
 /** Returns a time in RFC 3339 format, or '' if text is not a time that the API accepts. @type {(text?: string) => string} */
 const timestamp = (text = '') => /^\d{4}-\d\d-\d\d/.test(text) && Date.parse(text) >= 0 ? new Date(text).toISOString().replace('.000', '') : '';
 
+/** Describes a duration to follow "last", such as "24 hours". It returns undefined for any other text. @type {(text?: string) => string | undefined} */
+export function describeDuration(text = '') {
+  const isDuration = /^(\d+(\.\d+)?(d|h|ms|m|s))+$/.test(text) && milliseconds(text) > 0;
+  return isDuration ? presets.get(text) ?? text : undefined;
+}
+
+/** Says that a parameter of the URL has no effect. @type {(name: string, value: string) => Node} */
+export const ignoredNote = (name, value) => h('p', { class: 'note ignored' }, 'Ignored ', h('code', {}, `${name}=`, bdi(value)), ' in the URL. ',
+  name === 'since' ? 'Use a duration such as 30m.' : 'Give both since and until as times, such as 2025-03-12T09:00:00Z.');
+
+/** @type {?EventTarget} the time field whose changes share the current entry of the browser's history */
+let edited = null;
+addEventListener('focusout', () => { edited = null; });
+
+/** Adds an entry to the browser's history, so that Back undoes a change. Typing a time is one change. @param {HTMLElement} field */
+function addHistoryEntry(field) {
+  if (field !== edited) history.pushState(null, '', location.href);
+  edited = field.matches('input') ? field : null;
+}
+
 export class Period {
-  /** since is a preset or a time. until is a time, or absent for now. @param {{since?: string, until?: string}} query */
-  constructor({ since = '', until }, defaultPreset = '24h') {
-    this.since = presets.has(since) ? since : timestamp(since) || defaultPreset;
-    this.until = presets.has(this.since) ? '' : timestamp(until);
+  /** @type {[name: string, value: string][]} */
+  #ignored;
+
+  /** since is a duration or a time. until is a time, or absent for now. @param {{since?: string, until?: string}} query */
+  constructor({ since = '', until = '' }, defaultPreset = '24h') {
+    const start = describeDuration(since) ? since : timestamp(since);
+    this.since = start || defaultPreset;
+    this.until = this.preset ? '' : timestamp(until);
+    this.#ignored = Object.entries({ since: !start && since, until: !this.until && until }).filter(([, value]) => value);
   }
 
-  /** Describes a preset, such as "24 hours". It is undefined for a custom period. */
-  get preset() { return presets.get(this.since); }
+  /** Describes the length of a period that ends now. It is undefined for a custom period. */
+  get preset() { return describeDuration(this.since); }
 
   /** @param {number} now @returns {number} */
-  start(now) { return this.preset ? now - milliseconds(this.since) : Date.parse(this.since); }
+  start(now) { return this.preset ? Math.max(now - milliseconds(this.since), 0) : Date.parse(this.since); }
 
   /** Infinity if the period is open-ended. */
   get end() { return this.until ? Date.parse(this.until) : Infinity; }
@@ -32,19 +57,29 @@ export class Period {
 
   get flags() { return ['--since', this.since, ...(this.until ? ['--until', this.until] : [])]; }
 
-  /** Returns the form that edits the period. @param {(period: Period) => void} onChange @returns {Node} */
+  /**
+   * Returns the form that edits the period.
+   * @param {(period: Period) => void} onChange must replace the URL, for which the form has added an entry to the browser's history
+   * @returns {Node}
+   */
   fields(onChange) {
     const start = localInput(this.start(serverNow()));
-    const set = change => onChange(new Period({ ...this.query, ...change }));
-    const onchange = ({ target }) => set({ since: target.value === 'custom' ? start : target.value });
-    const option = (value, text) => h('option', { value, selected: value === (this.preset ? this.since : 'custom') }, text);
+    const set = (field, query) => {
+      addHistoryEntry(field);
+      onChange(new Period(query));
+    };
+    const onchange = ({ target }) => set(target, { since: target.value === 'custom' ? start : target.value });
+    const choices = this.preset ? new Map(presets).set(this.since, this.preset) : presets;
+    const option = (value, text) => h('option', { key: value, value, selected: value === (this.preset ? this.since : 'custom') }, text);
     const time = (name, label, value) => h('label', {}, h('span', {}, label), h('input', {
       type: 'datetime-local', step: 1, name, value,
-      onchange: ({ target }) => (timestamp(target.value) || name === 'until') && set({ [name]: target.value }), // a partly typed start has no value
+      // A partly typed start has no value.
+      onchange: ({ target }) => (timestamp(target.value) || name === 'until') && set(target, { ...this.query, [name]: target.value }),
     }));
     return h('form', { class: 'period', onsubmit: e => e.preventDefault() },
       h('label', {}, h('span', {}, 'Period'), h('select', { name: 'period', onchange },
-        [...presets].map(([value, text]) => option(value, `Last ${text}`)), option('custom', 'Custom'))),
-      !this.preset && [time('since', 'From', start), time('until', 'To (empty for now)', this.until && localInput(this.end))]);
+        [...choices].map(([value, text]) => option(value, `Last ${text}`)), option('custom', 'Custom'))),
+      !this.preset && [time('since', 'From', start), time('until', 'To (empty for now)', this.until && localInput(this.end))],
+      this.#ignored.map(([name, value]) => ignoredNote(name, value)));
   }
 }

@@ -6,7 +6,8 @@ import { foldResults } from './fold.js';
 import { ago, command, count, localTime, milliseconds, plural } from './format.js';
 import { isUnannounced, notLoaded } from './outage.js';
 import { describeResult, describeRun, resultOf } from './outcome.js';
-import { containing, mark, refilter, to } from './views.js';
+import { describeDuration, ignoredNote } from './period.js';
+import { containing, mark, to } from './views.js';
 
 /**
  * @typedef {import('./api.js').Entry & {name: string}} Entry
@@ -50,7 +51,7 @@ export class HistorySearch {
   constructor(app, filter) {
     this.#app = app;
     this.#filter = filter;
-    this.#period = periods.has(filter.since) ? filter.since : '24h';
+    this.#period = periods.has(filter.since) || describeDuration(filter.since) ? filter.since : '24h';
     const contains = containing(filter.search);
     this.#entries = inherited.filter(({ name }) => contains(name) && name.startsWith(filter.prefix ?? ''));
     this.#timer = setTimeout(() => this.#load(), debounce);
@@ -71,7 +72,7 @@ export class HistorySearch {
 
   get #isUnavailable() { return this.#failure.reason === 'NO_HISTORY'; }
 
-  get #start() { return this.#period === 'all' ? 0 : serverNow() - milliseconds(this.#period); }
+  get #start() { return this.#period === 'all' ? 0 : Math.max(serverNow() - milliseconds(this.#period), 0); }
 
   async #load() {
     this.#request.abort();
@@ -142,14 +143,16 @@ export class HistorySearch {
 
   /** @returns {Node} */
   render() {
-    const all = this.#rows(), rows = all.slice(0, this.#steps * rowsPerStep), { search, prefix } = this.#filter, period = this.#period;
+    const all = this.#rows(), rows = all.slice(0, this.#steps * rowsPerStep), { search, prefix, since } = this.#filter, period = this.#period;
     const hasMore = all.length > rows.length || Boolean(this.#result?.nextPageToken);
     const equivalent = command('lock history', prefix, '--contains', search, '--last', ...(period === 'all' ? [] : ['--since', period]));
-    const onchange = ({ target }) => refilter('locks', { ...this.#filter, since: target.value });
+    const onchange = ({ target }) => location.assign(to.locks({ ...this.#filter, since: target.value }));
+    const choices = periods.has(period) ? periods : new Map(periods).set(period, `Last ${describeDuration(period)}`);
     return h('section', { class: 'finished', key: 'finished', 'aria-labelledby': 'finished-title', 'aria-busy': String(this.pending) },
       h('header', {}, h('h2', { id: 'finished-title' }, 'Finished'),
         !(this.#failure && this.#isUnavailable) && h('select', { name: 'since', 'aria-label': 'Period to search', onchange },
-          [...periods].map(([value, text]) => h('option', { value, selected: value === period }, text)))),
+          [...choices].map(([value, text]) => h('option', { value, selected: value === period }, text)))),
+      since && since !== period && ignoredNote('since', since),
       rows.length > 0 && h('ol', {}, rows.map(found => row(found, this.#filter))),
       hasMore && h('p', {}, h('button', { type: 'button', onclick: () => this.#showMore() }, 'Show more')),
       h('p', { class: 'quiet' }, this.#coverage(!rows.length && !hasMore)),
