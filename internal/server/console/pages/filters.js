@@ -1,6 +1,7 @@
 // The search field above a list, and the filters that appear on request.
 
 import { h } from './dom.js';
+import { editFilter } from './fold.js';
 import { refilter } from './views.js';
 
 /** @typedef {[name: string, label: string, hint?: string]} Field it is a checkbox if it has no hint */
@@ -26,7 +27,7 @@ export function filters(view, filter, [search, ...others]) {
   /** @type {(name: string, value: string) => void} */
   const set = (name, value) => {
     revealed.names.add(name);
-    refilter(view, { ...filter, [name]: value });
+    refilter(view, editFilter(filter, name, value.trim()));
   };
   /** @type {(field: Field) => Node} */
   const textInput = ([name, label, placeholder]) => h('input', {

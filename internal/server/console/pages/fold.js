@@ -41,3 +41,21 @@ export function foldResults(locks, within = '') {
   const others = new Set(rows.filter(row => !isNarrower(row)).flatMap(row => row.holds));
   return [...rows.filter(isNarrower), ...locks.filter(lock => others.has(lock)).map(lock => ({ prefix: lock.name, holds: [lock] }))];
 }
+
+/**
+ * Returns the filter that opens a folded row. Its field folded counts the characters that such rows have added to the user's prefix.
+ * @type {(filter: Record<string, string>, row: Row) => Record<string, string>}
+ */
+export const unfoldFilter = (filter, { prefix }) => ({ ...filter, prefix, folded: String(prefix.length - ownPrefix(filter).length) });
+
+/** @type {(filter: Record<string, string>) => string} */
+const ownPrefix = ({ prefix = '', folded }) => prefix.slice(0, prefix.length - (Number(folded) || 0));
+
+/**
+ * Returns a filter with one field changed. Another search leaves the folded row that was opened.
+ * @type {(filter: Record<string, string>, name: string, value: string) => Record<string, string>}
+ */
+export function editFilter(filter, name, value) {
+  const leavesRow = name === 'search' || name === 'prefix';
+  return { ...filter, ...(leavesRow && { prefix: ownPrefix(filter), folded: '' }), [name]: value };
+}

@@ -2,7 +2,7 @@
 
 import { read, serverNow } from './api.js';
 import { bdi, h } from './dom.js';
-import { foldResults } from './fold.js';
+import { foldResults, unfoldFilter } from './fold.js';
 import { ago, command, count, localTime, milliseconds, plural } from './format.js';
 import { isUnannounced, notLoaded } from './outage.js';
 import { describeResult, describeRun, resultOf } from './outcome.js';
@@ -122,10 +122,10 @@ export class HistorySearch {
     if (isUnannounced(this.#failure)) return `Only live locks were searched: ${this.#failure.message}.`;
     if (this.#failure) return notLoaded;
     if (this.pending) return ['Searching the history…', this.#reached && [' at ', bdi(this.#reached)]];
-    const { since, gaps, nextPageToken } = this.#result;
+    const { since, gaps, nextPageToken } = this.#result, { search, prefix } = this.#filter;
     return [
       nextPageToken && ['The search stopped at ', bdi(this.#entries.at(-1).name), '. '],
-      isEmpty && ['No finished lock has “', bdi(this.#filter.search), '” in its name. '],
+      isEmpty && ['No finished lock ', prefix && ['with the prefix “', bdi(prefix), '” '], 'has “', bdi(search), '” in its name. '],
       Date.parse(since) > this.#start ? ['The history starts at ', localTime(since), '.']
         : ['The history reaches back to ', localTime(since), '; choose a longer period to search more of it.'],
       gaps.length > 0 && ' It is incomplete in this period, so a lock may be missing.',
@@ -175,7 +175,8 @@ export function timelineOf({ name, endedAt }) {
 }
 
 /** Links to the locks of a folded row. @type {(row: Row, filter: Record<string, string>) => Node} */
-export const foldedLink = ({ prefix, holds }, filter) => h('a', { href: to.locks({ ...filter, prefix }) }, bdi(`${prefix}* (${plural(holds.length, 'lock')})`));
+export const foldedLink = (row, filter) =>
+  h('a', { href: to.locks(unfoldFilter(filter, row)) }, bdi(`${row.prefix}* (${plural(row.holds.length, 'lock')})`));
 
 /** A folded row describes its latest lock. @type {(found: Row, filter: Record<string, string>) => Node} */
 function row(found, filter) {

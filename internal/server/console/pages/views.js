@@ -97,9 +97,9 @@ export function refilter(view, filter) {
   dispatchEvent(new Event('hashchange'));
 }
 
-/** Returns a test for whether a text contains search, in any case. @type {(search?: string) => (text: string) => boolean} */
+/** Returns a test for whether a text contains search, in any case and without the spaces around it. @type {(search?: string) => (text: string) => boolean} */
 export function containing(search = '') {
-  const pattern = new RegExp(search.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'i');
+  const pattern = new RegExp(search.trim().replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'), 'i');
   return text => pattern.test(text);
 }
 
