@@ -82,8 +82,9 @@ async function parseJSON(response) {
 
 /** Sends a read-only request, such as read('locks/get', {name}). The optional signal aborts it. */
 export async function read(call, values = {}, signal) {
-  const timeout = AbortSignal.timeout(requestTimeout);
-  return parseJSON(await send(`v1/${call}?${query(values)}`, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }));
+  const timeout = AbortSignal.timeout(requestTimeout), sentToken = token;
+  const body = await parseJSON(await send(`v1/${call}?${query(values)}`, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }));
+  return token === sentToken ? body : read(call, values, signal); // a response must not outlast a sign-out
 }
 
 /** Sends a request that modifies state. */

@@ -21,6 +21,11 @@ export class Pulse {
     this.#isAdmin = isAdmin;
   }
 
+  /** Discards what the server has reported. */
+  clear() {
+    [this.status, this.health, this.samples, this.#last] = [null, null, [], null];
+  }
+
   async run() {
     for (;;) {
       if (!document.hidden) {

@@ -23,9 +23,6 @@ const locksPerStep = 20_000; // most of them are folded
 const day = 86_400_000;
 const periods = new Map([['24h', 'Last 24 hours'], ['168h', 'Last 7 days'], ['all', 'Whole history']]);
 
-/** The entries of the search that has just closed. The next one shows those that match, so that typing does not flicker. @type {Entry[]} */
-let inherited = [];
-
 /** Searches the history for one filter of the lock list. */
 export class HistorySearch {
   #app;
@@ -47,8 +44,12 @@ export class HistorySearch {
   /** Whether the user is waiting for a result. */
   pending = true;
 
-  /** @param {{live: import('./live.js').Live, paint: () => void}} app @param {Record<string, string>} filter */
-  constructor(app, filter) {
+  /**
+   * @param {{live: import('./live.js').Live, paint: () => void}} app
+   * @param {Record<string, string>} filter
+   * @param {Entry[]} inherited the results of the previous search; those that match are shown at first, so that typing does not flicker
+   */
+  constructor(app, filter, inherited = []) {
     this.#app = app;
     this.#filter = filter;
     this.#period = periods.has(filter.since) || describeDuration(filter.since) ? filter.since : '24h';
@@ -60,8 +61,6 @@ export class HistorySearch {
   close() {
     clearTimeout(this.#timer);
     this.#request.abort();
-    inherited = this.#entries;
-    queueMicrotask(() => { inherited = []; });
   }
 
   /** Searches again if a lock may have finished since, or if a retry may succeed. */
