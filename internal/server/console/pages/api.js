@@ -103,17 +103,18 @@ export async function* pages(call, values = {}) {
   }
 }
 
-/** Throttles work: calls are skipped while it runs, and afterwards for ten times as long as it took. */
+/** Throttles work: calls are skipped while it runs, and afterwards for ten times as long as it took, unless it returns a Failure. */
 export function throttled(work) {
   let next = 0;
   return async () => {
     const begun = Date.now();
     if (begun < next) return;
     next = Infinity;
+    let result;
     try {
-      await work();
+      result = await work();
     } finally {
-      next = Date.now() + 10 * (Date.now() - begun);
+      next = result instanceof Failure ? 0 : Date.now() + 10 * (Date.now() - begun);
     }
   };
 }

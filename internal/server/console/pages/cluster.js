@@ -14,6 +14,7 @@ export function cluster(app) {
   return {
     title: 'Cluster',
     command: 'distlock cluster status',
+    get asOf() { return pulse.samples.at(-1)?.at ?? 0; },
     render() {
       const { status, health, samples } = pulse;
       if (!status) return [h('h1', {}, 'Cluster'), pulse.failure ? failedState(pulse.failure) : emptyState('Loading cluster status')];

@@ -5,6 +5,7 @@ import { bdi, h, visible } from './dom.js';
 import { filters } from './filters.js';
 import { section } from './lock.js';
 import { orderOf } from './order.js';
+import { isUnannounced } from './outage.js';
 import { revokeAction } from './revoke.js';
 import { table } from './table.js';
 import { ago, command, count, plural, since, withSearch } from './format.js';
@@ -32,12 +33,14 @@ const sortKeys = {
 };
 
 export function leases(app, filter) {
+  app.live.wantEvents();
   const order = orderOf('leases', filter, sortKeys), contains = containing(filter.search);
   const matches = l => (!filter.owner || l.owner === filter.owner) && (!filter.principal || l.principal === filter.principal) && contains(l.owner);
   let source, items; // the listing that was last sorted, and the result
   return {
     title: 'Leases',
     command: withSearch(command('lease ls', '', ...ownerFlags(filter)), filter.search),
+    get asOf() { return listingFor(app, filter).fetchedAt; },
     tick: () => listingFor(app, filter).read(), // leases have no events, so poll
 
     render() {
@@ -45,18 +48,22 @@ export function leases(app, filter) {
       if (source !== all) [source, items] = [all, all.filter(matches).sort(order.compare)];
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Leases'), h('p', { role: 'status' }, fetchedAt > 0 && [plural(items.length, 'lease'), ', updated ', ago(fetchedAt)],
-          all.length >= maxLeases && ', list truncated: filter by owner or principal')),
+          all.length >= maxLeases && ', list truncated: filter by owner or principal',
+          items.length > 0 && isUnannounced(failure) && `; failed to refresh: ${failure.message}`)),
         filters('leases', filter, [['search', 'Search', 'Search by owner'], ['owner', 'Owner', 'host:pid'], ['principal', 'Principal', 'cert:billing']]),
         items.length ? table({
           label: 'Leases', layout: 'leases', items, order, key: l => String(l.leaseId),
           columns: [['Lease', 'id', 'id'], ['Owner', 'who', 'owner'], ['TTL left', 'ttl'], ['Holds', 'number', 'holds'], ['Waiting', 'number', 'waiting']],
-          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerCell(l), remaining(l, l.fetchedAt), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
+          cells: l => [h('a', { href: to.lease(l.leaseId) }, String(l.leaseId)), ownerCell(l), ttlLeft(l, l.fetchedAt, failure), count(l.holdCount), l.waitingCount ? mark('waiting', count(l.waitingCount)) : h('span', { class: 'quiet' }, '0')],
         }) : failure ? failedState(failure) : reading ? emptyState('Loading leases')
           : emptyState(all.length ? 'No matching leases' : 'No leases', 'Every lock is held under a lease, which lasts as long as its client renews it.'),
       ];
     },
   };
 }
+
+/** The countdown stops after a failure, because the client may still renew the lease. @type {(lease: any, fetchedAt: number, failure: ?Error) => unknown} */
+const ttlLeft = (lease, fetchedAt, failure) => remaining(lease, failure ? Date.now() : fetchedAt);
 
 const maxLocksShown = 5; // locks shown per hold
 const rest = names => names.length > 0 && h('span', { class: 'quiet', title: names.map(visible).join('\n') }, ` and ${count(names.length)} more`);
@@ -74,15 +81,19 @@ async function list(app, query) {
     Object.assign(listing, { all: found, fetchedAt: begun, failure: null });
   } catch (error) {
     listing.failure = error;
+    if (!error.retryable) Object.assign(listing, { all: [], fetchedAt: 0 });
   }
   listing.reading = false;
+  return listing.failure;
 }
 
 export function lease(app, { id }) {
+  app.live.wantEvents();
   let lease = null, fetchedAt = 0, failure = null;
   return {
     title: `Lease ${id}`,
     command: command('lease get', id),
+    get asOf() { return fetchedAt; },
 
     async tick() {
       try {
@@ -103,7 +114,7 @@ export function lease(app, { id }) {
         facts([
           ['Owner', ownerLink(lease)],
           lease.principal && ['Principal', h('a', { href: to.locks({ principal: lease.principal }) }, bdi(lease.principal))],
-          ['TTL left', remaining(lease, fetchedAt)],
+          ['TTL left', ttlLeft(lease, fetchedAt, failure)],
           ['Granted', ago(lease.grantedAt)],
           Object.keys(lease.metadata).length && ['Metadata', metadata(lease.metadata)],
         ]),
