@@ -9,7 +9,8 @@ const searchInterval = 60_000; // ms; a search makes the server read every lock'
 /**
  * @import { Live } from './live.js'
  * @typedef {{group: string, leaseId: string, owner: string, principal: string, listed?: number, holds: number, waiting: number,
- *   failing: number, errors: Set<string>}} Row
+ *   failing: Failing[]}} Row
+ * @typedef {{lock: string, item: string, errorType: string}} Failing
  * @typedef {{name: string, rows: Map<string, Row>, digests: Set<string>, members: number, listed: number, held: number}} Group
  */
 
@@ -17,7 +18,7 @@ const searchInterval = 60_000; // ms; a search makes the server read every lock'
 export const unownedIn = ({ listed, held }) => Math.max(listed - held, 0);
 
 /** @type {(group: Group) => number} */
-export const failingIn = ({ rows }) => [...rows.values()].reduce((sum, row) => sum + row.failing, 0);
+export const failingIn = ({ rows }) => [...rows.values()].reduce((sum, row) => sum + row.failing.length, 0);
 
 /** @type {(query: object) => AsyncGenerator<any>} */
 async function* list(query) {
@@ -30,7 +31,7 @@ async function readGroup(name) {
   const group = { name, rows: new Map(), digests: new Set(), members: 0, listed: 0, held: 0 };
   const rowOf = ({ leaseId, owner, principal }) => {
     const key = String(leaseId);
-    if (!group.rows.has(key)) group.rows.set(key, { group: name, leaseId: key, owner, principal, holds: 0, waiting: 0, failing: 0, errors: new Set() });
+    if (!group.rows.has(key)) group.rows.set(key, { group: name, leaseId: key, owner, principal, holds: 0, waiting: 0, failing: [] });
     return group.rows.get(key);
   };
   for await (const lock of list({ prefix: `${name}/workers/` })) {
@@ -42,14 +43,13 @@ async function readGroup(name) {
     group.listed = Math.max(group.listed, Number(listed));
   }
   if (!group.members) return group;
-  for await (const lock of list({ prefix: `${name}/items/` })) {
+  const prefix = `${name}/items/`;
+  for await (const lock of list({ prefix })) {
     if (lock.holderCount) group.held++;
     for (const holder of lock.holders) {
       const row = rowOf(holder), errorType = holder.metadata?.[failingKey];
       row.holds++;
-      if (errorType === undefined) continue;
-      row.failing++;
-      row.errors.add(errorType);
+      if (errorType !== undefined) row.failing.push({ lock: lock.name, item: lock.name.slice(prefix.length), errorType });
     }
     for (const waiter of lock.waiters) rowOf(waiter).waiting++;
   }

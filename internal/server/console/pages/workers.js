@@ -2,16 +2,16 @@
 
 import { bdi, h } from './dom.js';
 import { filters } from './filters.js';
-import { command, count, elided, plural } from './format.js';
+import { command, count, elided, plural, withSearch } from './format.js';
 import { Groups, failingIn, unownedIn } from './groups.js';
 import { orderOf } from './order.js';
 import { isUnannounced } from './outage.js';
 import { badge } from './outcome.js';
 import { Poll } from './poll.js';
 import { table } from './table.js';
-import { emptyState, failedState, loadingState, mark, ownerCell, to } from './views.js';
+import { containing, emptyState, failedState, loadingState, mark, ownerCell, to } from './views.js';
 
-/** @import { Group, Row } from './groups.js' */
+/** @import { Failing, Group, Row } from './groups.js' */
 
 /** @type {Record<string, import('./order.js').SortKey>} */
 const sortKeys = {
@@ -28,34 +28,56 @@ function summary(group) {
     failing > 0 && [', ', mark('lost', `${count(failing)} failing`)]);
 }
 
+const maxNamed = 5; // failing items per worker and error type
+
+/** Names a worker's failing items, by the type of their error. @type {(failing: Failing[]) => unknown[]} */
+const failingItems = failing => [...Map.groupBy(failing, item => item.errorType)].map(([errorType, items], i) => [
+  i > 0 && '; ', bdi(errorType), ' in ',
+  items.slice(0, maxNamed).map(({ lock, item }, j) => [j > 0 && ', ', h('a', { href: to.lock(lock) }, bdi(item))]),
+  items.length > maxNamed && ` and ${count(items.length - maxNamed)} more`,
+]);
+
 /** @param {Row} row */
 const cells = row => [
   h('a', { href: to.lease(row.leaseId) }, row.leaseId), elided(row.group),
   [ownerCell(row), row.listed === undefined && h('span', { class: 'quiet' }, ' (not a member)'),
-    row.failing > 0 && h('div', { class: 'failing' }, badge('failed'), mark('lost', `${count(row.failing)} failing`), ' ',
-      bdi([...row.errors].sort().join(', ')))],
+    row.failing.length > 0 && h('div', { class: 'failing' }, badge('failed'), mark('lost', `${count(row.failing.length)} failing`), ' ',
+      failingItems(row.failing))],
   count(row.holds), count(row.waiting),
 ];
 
-export function workers({ live, paint }, filter) {
+/** @param {import('./live.js').Live} live @param {string | undefined} group @param {() => void} paint */
+function pollGroups(live, group, paint) {
+  const source = new Groups(live, group);
+  return { group, source, poll: new Poll(() => source.read(), 500, paint) };
+}
+
+export function workers({ live, paint }, filter, inherited) {
   live.wantEvents();
-  const order = orderOf('workers', filter, sortKeys);
-  const source = new Groups(live, filter.group), poll = new Poll(() => source.read(), 500, paint);
+  const order = orderOf('workers', filter, sortKeys), contains = containing(filter.search);
+  const polled = inherited && inherited.group === filter.group ? inherited : pollGroups(live, filter.group, paint);
+  const { source, poll } = polled;
   live.onEvent = e => source.observe(e);
-  let groups, items; // the last result, and its rows
+  let all, groups, items; // the last result, its groups that match, and their rows
   return {
     title: 'Workers',
-    command: command('workers', filter.group),
+    command: withSearch(command('workers', filter.group), filter.search),
     close() { live.onEvent = null; },
+    handOver: () => polled,
     render() {
       if (live.read) poll.tick(); // the watch must start first, so that no change is missed
-      if (groups !== poll.value) [groups, items] = [poll.value, poll.value?.flatMap(group => [...group.rows.values()]).sort(order.compare)];
+      if (all !== poll.value) {
+        all = poll.value;
+        groups = all?.filter(group => contains(group.name));
+        items = groups?.flatMap(group => [...group.rows.values()]).sort(order.compare);
+      }
+      const none = filter.search || filter.group ? 'No matching groups' : 'No workers';
       const placeholder = () => loadingState(live) || (poll.failure ? failedState(poll.failure)
-        : groups ? emptyState('No workers', 'Programs that share items with Divide appear here.') : emptyState('Loading locks'));
+        : groups ? emptyState(none, 'Programs that share items with Divide appear here.') : emptyState('Loading locks'));
       return [
         h('header', { class: 'head' }, h('h1', {}, 'Workers'),
           h('p', { role: 'status' }, groups && [plural(groups.length, 'group'), isUnannounced(poll.failure) && `; failed to refresh: ${poll.failure.message}`])),
-        filters('workers', filter, [['group', 'Group', 'Name of a group']]),
+        filters('workers', filter, [['search', 'Search', 'Search by group'], ['group', 'Exact group', 'outbox']]),
         h('ul', { class: 'plain' }, groups?.map(summary)),
         items?.length ? table({
           label: 'Workers', layout: 'workers', items, order, cells, key: row => `${row.leaseId} ${row.group}`,
