@@ -20,6 +20,9 @@ const maxAge = 20_000; // ms for which a response counts as current; a hidden ta
 /** @type {() => Promise<Verdict[]>} */
 export const readVerdicts = async () => (await read('locks/expectations')).verdicts;
 
+/** Returns the locks that are expected to have a leader. @type {(verdicts: Verdict[]) => string[]} */
+export const expectedElections = verdicts => verdicts.filter(v => v.kind === 'lock' && v.rules.includes('vacant at most')).map(v => v.name);
+
 /** Whether a check is impossible. @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
 function cannotCheck({ pulse }, verdicts) {
   const isLeaderless = Boolean(pulse.status) && !pulse.failure && !pulse.status.leader;
