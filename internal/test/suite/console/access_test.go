@@ -1,0 +1,107 @@
+package console
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+)
+
+const teamPolicy = `
+roles:
+  shop: {rules: [{prefix: "shop/", allow: [read, watch, acquire]}]}
+bindings:
+  - {role: shop, principals: ["token:shop"]}
+`
+
+// serveTeam starts a server whose only user may use the locks under shop/, of which it holds one and has finished another.
+func serveTeam(t *testing.T) (n *node, token string) {
+	t.Helper()
+	policyFile, tokens := filepath.Join(t.TempDir(), "policy"), filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(policyFile, []byte(teamPolicy), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.Command(binary, "token", "new", "shop", "--tokens", tokens).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	token = strings.TrimSpace(string(out))
+	n = serve(t, "--policy", policyFile, "--tokens", tokens, "--data-dir", t.TempDir()).ready()
+	n.call("locks/acquire", candidate("shop/leader", "alice"), token)
+	done := n.call("locks/acquire", candidate("shop/done", "alice"), token)["hold"].(object)
+	n.call("locks/release", object{"name": "shop/done", "token": done["token"]}, token)
+	return n, token
+}
+
+// signIn fills in the sign-in page.
+func (p *page) signIn(token string) {
+	p.t.Helper()
+	p.waitFor("document.activeElement.name === 'token'")
+	p.press(token, kb.Enter)
+}
+
+func TestRefusalStaysOnItsPage(t *testing.T) {
+	n, token := serveTeam(t)
+	p := openPage(t, n, "#/leases")
+	p.signIn(token)
+	p.waitFor("window.lease = document.querySelector('td.id a').hash")
+	lease := get(p, chromedp.Evaluate[string]("lease"))
+	for _, view := range []string{"#/leases", lease, "#/lock/shop%2Fleader", "#/elections"} {
+		p.goTo("#/lock/billing")
+		p.do(chromedp.Reload())
+		p.waitForAll("h1", "Access denied")
+		p.goTo(view)
+		p.waitForText("alice")
+	}
+}
+
+func TestSignOutDuringOutage(t *testing.T) {
+	n, token := serveTeam(t)
+	p := openPage(t, n, "#/locks")
+	p.signIn(token)
+	const isEmpty = "!/alice|token:shop|Sign out/.test(document.body.innerText) && sessionStorage.length === 0"
+	p.waitForText("alice")
+	views := []string{"#/leases", "#/elections", "#/lock/shop%2Fleader", "#/locks?search=shop"}
+	for _, view := range views {
+		p.goTo(view)
+		p.waitForText("alice")
+	}
+	p.waitForText("shop/done")
+	n.kill()
+	p.waitForText("is unreachable")
+	p.do(click("#state button"))
+	p.assertTrue(isEmpty)
+	p.checkAccessibility("the page after signing out")
+	for _, view := range views {
+		p.goTo(view)
+		p.assertTrue(isEmpty)
+	}
+	n.start()
+	p.signIn(token)
+	p.waitForText("alice")
+}
+
+// TestOutageShowsAgeOfLeases opens a list that is older than the page's last contact with the server.
+func TestOutageShowsAgeOfLeases(t *testing.T) {
+	n := serve(t).ready()
+	n.hold("job", "alice")
+	p := openPage(t, n, "#/leases")
+	p.waitForText("alice")
+	p.goTo("#/locks")
+	p.waitForMatch("td.time", `^([4-9]|\d\d)s|m`)
+	n.kill()
+	p.waitForText("is unreachable")
+	p.goTo("#/leases")
+	p.waitForText("alice")
+	const showsListTime = `(() => {
+		const read = Date.parse(document.querySelector('.head time').dateTime), banner = document.querySelector('#notice').innerText;
+		return [-1000, 0, 1000].some(error => banner.includes('Showing data from ' + new Date(read + error).toLocaleTimeString()));
+	})()`
+	p.assertTrue(showsListTime)
+	p.waitFor("(now => Date.now = () => now() + 600000)(Date.now) && dispatchEvent(new Event('repaint'))")
+	p.waitForMatch("td.ttl", "^59m") // the countdown has stopped
+}
