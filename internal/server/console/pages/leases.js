@@ -16,7 +16,7 @@ let cache = {};
 const maxUnfiltered = 10_000;
 const maxLeases = 100_000; // beyond that, the list is truncated
 
-/** Returns the listing for a filter. @type {(app: any, filter: Record<string, string>) => object} */
+/** Returns the listing for a filter. @type {(app: any, filter: Record<string, string>) => any} */
 function listingFor(app, { owner, principal }) {
   const query = app.pulse.status?.leases > maxUnfiltered ? { owner, principal } : {};
   const key = JSON.stringify([app.principal, query]);

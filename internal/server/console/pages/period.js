@@ -29,7 +29,7 @@ addEventListener('focusout', () => { edited = null; });
 /** Adds an entry to the browser's history, so that Back undoes a change. Typing a time is one change. @param {HTMLElement} field */
 function addHistoryEntry(field) {
   if (field !== edited) history.pushState(null, '', location.href);
-  edited = field.matches('input') ? field : null;
+  edited = field instanceof HTMLInputElement ? field : null;
 }
 
 export class Period {

@@ -32,7 +32,7 @@ const maxNamed = 5; // failing items per worker and error type
 
 /** Names a worker's failing items, by the type of their error. @type {(failing: Failing[]) => unknown[]} */
 const failingItems = failing => [...Map.groupBy(failing, item => item.errorType)].map(([errorType, items], i) => [
-  i > 0 && '; ', bdi(errorType), ' in ',
+  i > 0 && '; ', bdi(errorType), items.length > 1 ? ' in items ' : ' in item ',
   items.slice(0, maxNamed).map(({ lock, item }, j) => [j > 0 && ', ', h('a', { href: to.lock(lock) }, bdi(item))]),
   items.length > maxNamed && ` and ${count(items.length - maxNamed)} more`,
 ]);

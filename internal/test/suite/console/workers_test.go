@@ -9,7 +9,7 @@ func TestWorkersNameFailingItems(t *testing.T) {
 	n.call("locks/acquire", object{"names": []string{"shop/outbox/items/eu-7"}, "ttl": "1h", "metadata": object{"distlock.failing": "TimeoutError"}}, "")
 	p := openPage(t, n, "#/workers")
 	p.waitForText("2 groups")
-	p.waitForAll(".failing", "1 failing TimeoutError in eu-7")
+	p.waitForAll(".failing", "1 failing TimeoutError in item eu-7")
 	p.checkAccessibility("a failing item")
 	p.do(click("[name=search]"))
 	p.press("OUT")
