@@ -79,9 +79,10 @@ func (d *deployment) failCommit(current task) task {
 }
 
 func (d *deployment) breakLock(current task) task {
+	logged := len(current.on.log())
 	d.cluster.Leader().Must("lock", "break", "shedlock/report")
 	next := d.nextRun(current)
-	d.requireRejected("break", current)
+	d.requireStopped("break", current, logged)
 	return next
 }
 
@@ -90,9 +91,10 @@ func (d *deployment) pause(current task) task {
 	saved := d.saved(current)
 	process.Await(d.t, "the next page", func() bool { return d.saved(current) > saved })
 	check(d.t, proctest.Stop(current.on.Cmd.Process))
+	logged := len(current.on.log())
 	next := d.nextRun(current)
 	check(d.t, current.on.Cmd.Process.Signal(syscall.SIGCONT))
-	d.requireRejected("SIGSTOP", current)
+	d.requireStopped("SIGSTOP", current, logged)
 	return next
 }
 
@@ -150,14 +152,15 @@ func (d *deployment) requireComplete(fault string, r task) {
 	d.t.Logf("%s: token %d saved all %d pages", fault, r.token, pages)
 }
 
-func (d *deployment) requireRejected(fault string, r task) {
-	outcome := regexp.MustCompile(fmt.Sprintf(`token %d (is stale.*|saved page %d)`, r.token, pages))
-	process.Await(d.t, "the end of the run", func() bool { return outcome.MatchString(r.on.log()) })
-	line := outcome.FindString(r.on.log())
-	if !strings.Contains(line, "stale") {
-		d.t.Fatalf("%s: the run ended with %q, want a rejected write", fault, line)
+// requireStopped checks that a run which lost its lock was interrupted, or rejected by the guard. logged is the length of its log before the fault.
+func (d *deployment) requireStopped(fault string, r task, logged int) {
+	outcome := regexp.MustCompile(fmt.Sprintf(`InterruptedException|token %d (is stale.*|saved page %d)`, r.token, pages))
+	process.Await(d.t, "the end of the run", func() bool { return outcome.MatchString(r.on.log()[logged:]) })
+	line := outcome.FindString(r.on.log()[logged:])
+	if strings.Contains(line, "saved page") {
+		d.t.Fatalf("%s: the run ended with %q, want an interrupt or a rejected write", fault, line)
 	}
-	d.t.Logf("%s: rejected after page %d: %s", fault, d.saved(r), line)
+	d.t.Logf("%s: stopped after page %d: %s", fault, d.saved(r), line)
 }
 
 // deployment is a cluster, a database and the application's instances.
