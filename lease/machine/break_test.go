@@ -47,3 +47,26 @@ func TestRevokeReasonNeedsItsLevel(t *testing.T) {
 		t.Errorf("level %d must support a revocation only without a reason", old)
 	}
 }
+
+func TestBreakIfHeldKeepsMinHoldOfEndedHold(t *testing.T) {
+	m := New(0)
+	hold := do(m, &Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 9, AtLeast: 9}).Hold
+	do(m, &Release{Name: "a", Token: hold.Token})
+	if got := reasonOf(do(m, &ForceRelease{Name: "a", Token: hold.Token, IfHeld: true})); got != ReasonNotHeld {
+		t.Errorf("reason = %q, want %q", got, ReasonNotHeld)
+	}
+	if _, ok := m.findMinHold("a"); !ok {
+		t.Error("the break has ended the minimum hold time")
+	}
+}
+
+func TestRevocationRefusesNewerHold(t *testing.T) {
+	m := New(0)
+	hold := do(m, &Acquire{Request: 1, Names: []string{"a"}, Mode: Exclusive, TTL: 9}).Hold
+	if got := reasonOf(do(m, &RevokeLease{Lease: hold.Lease, HighestToken: new(hold.Token - 1)})); got != ReasonLeaseChanged {
+		t.Errorf("reason with an older token = %q, want %q", got, ReasonLeaseChanged)
+	}
+	if got := reasonOf(do(m, &RevokeLease{Lease: hold.Lease, HighestToken: &hold.Token})); got != "" {
+		t.Errorf("reason with the hold's token = %q, want none", got)
+	}
+}
