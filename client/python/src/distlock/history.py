@@ -92,8 +92,8 @@ class HistoryClosedPeriod:
     ended_at: Optional[datetime]  # None while the lock is closed
     hold_at_least: timedelta  # the minimum hold time, or the closure's duration
     cause: str  # "expired", "force-released" if an operator ended it, or "released" if the grant was unused or another closure replaced it
-    by: str  # who ended it early
-    reason: str  # why it ended early
+    by: str  # the caller that ended the period early
+    reason: str  # that caller's reason
     end_unknown: bool  # the lock was still closed when a gap began at ended_at
     closure: Optional[HistoryClosure]  # None for a minimum hold time
 

@@ -5,7 +5,7 @@ import java.time.Instant;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Who keeps a lock or a slot closed, why and until when. In an event and in the history, its times are null or zero.
+ * A closure or a minimum hold time on a lock or a slot. In an event and in the history, its times are null or zero.
  *
  * @param by the name that the operator gave or, for a minimum hold time, the grant's owner
  * @param principal their authenticated identity
