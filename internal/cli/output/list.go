@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"runtime"
 	"strings"
 	"unicode"
 )
@@ -23,6 +24,8 @@ func (l Listing[T]) Write(p *Printer, w io.Writer, items iter.Seq2[T, error]) er
 	switch p.Format {
 	case "wide":
 		t.columns = l.Wide
+	case "yaml":
+		defer runtime.KeepAlive(make([]byte, yamlBallast))
 	case "json":
 		if _, err := fmt.Fprintf(w, "{%q:[", l.Key); err != nil {
 			return err
