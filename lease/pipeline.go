@@ -45,6 +45,7 @@ type Port struct {
 	staged   []Reply
 	lost     []Loss
 	recalled []Recall
+	returns  returns
 	dirty    bool // the port is in loop.dirtyPorts
 }
 

@@ -23,7 +23,6 @@ func (c *Config) SetDiskSpace(f func(dir string) (free, size uint64)) { c.diskSp
 func (s *Server) Draining() *atomic.Bool          { return &s.draining }
 func (s *Server) Log() lease.Log                  { return s.log }
 func (s *Server) SetLog(log lease.Log)            { s.log = log }
-func (s *Server) Manager() *lease.Manager         { return s.manager }
 func (s *Server) PolicyHash() string              { return s.access.policy.Load().Hash() }
 func (s *Server) Ready(ctx context.Context) error { return s.ready(ctx) }
 func (s *Server) Store() *lease.Store             { return s.store }

@@ -34,7 +34,7 @@ func (s *Server) status() metrics.Status {
 		Leader: st.Leader, Term: st.Term, Revision: st.Revision, LastToken: st.LastToken,
 		Leases: st.Leases, Locks: st.Locks, Holds: st.Holds, Waiters: st.Waiters, Pending: s.manager.Pending(),
 		OldestWait: s.manager.LongestWait(), Watches: load.Watches, Behind: max(load.Watches-s.manager.CaughtUp(), 0),
-		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.limitMetrics(),
+		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.limitMetrics(), BatchPauses: s.manager.BatchPauses(),
 	}
 	for _, i := range s.access.issuers.Status() {
 		out.Issuers = append(out.Issuers, metrics.Issuer{Name: i.Name, Keys: i.Keys, Up: i.Keys > 0 && i.Trouble == ""})

@@ -27,6 +27,8 @@ type Status struct {
 	Leases, Locks, Holds, Waiters int
 	// Pending counts the commands waiting for the next batch.
 	Pending int
+	// BatchPauses counts the batches that waited for returning callers.
+	BatchPauses uint64
 	// OldestWait is how long the oldest waiter has been waiting.
 	OldestWait time.Duration
 	// Watches counts the open watches, and Behind those that have not caught up.
@@ -250,6 +252,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(desc("watches_behind", "Open watches that have not caught up."), float64(s.Behind))
 	gauge(desc("differing_members", "Members whose state differs from that of most voters, as seen by this member."), float64(s.Differing))
 	gauge(desc("pending_commands", "Commands waiting for the next batch."), float64(s.Pending))
+	count(desc("batch_pauses_total", "Batches that waited for callers that send one command after another."), float64(s.BatchPauses))
 	gauge(desc("write_under_way_seconds", "How long the disk write in progress has taken; 0 if there is none."), s.Writing.Seconds())
 	count(desc("failed_snapshots_total", "Snapshots that could not be written."), float64(s.FailedSnapshots))
 	count(desc("audit_lost_total", "Events that could not be written to the audit log."), float64(s.LostAudit))

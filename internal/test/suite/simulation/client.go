@@ -28,6 +28,7 @@ type client struct {
 	rate      float64
 	rng       *rand.Rand
 	nodeIndex int // index of the node that it talks to
+	latency   int // the usual delay of a message varies by this many microseconds
 
 	mu       sync.Mutex
 	calls    uint64
@@ -38,7 +39,7 @@ type client struct {
 }
 
 func newClient(w *World, id int, rate float64) *client {
-	return &client{w: w, id: id, who: id, rate: rate, rng: w.rng(20, uint64(id)), killed: make(chan struct{}), done: make(chan struct{})}
+	return &client{w: w, id: id, who: id, rate: rate, latency: 3000, rng: w.rng(20, uint64(id)), killed: make(chan struct{}), done: make(chan struct{})}
 }
 
 // kill stops the client at the end of the run.
@@ -105,7 +106,7 @@ func (c *client) call(patience time.Duration, cause error, fn func(context.Conte
 	r := c.w.rng(key)
 	clear := c.w.faultFree || c.quiet()
 	delay := func() time.Duration {
-		d := time.Duration(50+r.IntN(3000)) * time.Microsecond
+		d := time.Duration(50+r.IntN(c.latency)) * time.Microsecond
 		if !clear && r.IntN(25) == 0 {
 			d *= time.Duration(1 + r.IntN(800))
 		}

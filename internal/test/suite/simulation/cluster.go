@@ -149,6 +149,7 @@ func (n *node) start() {
 	n.stop, n.ended = cancel, make(chan struct{})
 	go func(ended chan struct{}) {
 		manager.Run(ctx)
+		n.w.batchPauses.Add(manager.BatchPauses())
 		close(ended)
 	}(n.ended)
 }

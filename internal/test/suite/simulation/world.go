@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing/synctest"
 	"time"
 
@@ -43,6 +44,8 @@ type World struct {
 	cluster *cluster
 	clients []*client
 	Steps   int
+
+	batchPauses atomic.Uint64 // of the managers that have stopped
 }
 
 // A run has three phases: faults are injected, clients finish their operations, and whatever
@@ -85,6 +88,9 @@ func Run(seed uint64, size Size) *World {
 	w.clients = append(w.clients, closing, revoking)
 	go closing.runClosures()
 	go revoking.runBulkRevocations()
+	if seed%4 == 1 {
+		w.startBusyWorkers()
+	}
 	synctest.Wait()
 	if !w.faultFree {
 		w.cluster.scheduleFaults(r)

@@ -165,6 +165,7 @@ func (w *world) start(m *member) {
 		if err == nil {
 			p.replica.Store(s.Replica())
 			err = s.Run(ctx)
+			w.countBatchPauses(s.Manager())
 		}
 		p.exit <- err
 	})

@@ -44,6 +44,9 @@ func TestOverlappingFaults(t *testing.T) {
 			t.Errorf("%d of %d seeds had %s, want at most %.0f%%", seedsWith[loss], withAnyFaults, loss, 100*bound)
 		}
 	}
+	if seedsWith[busyBursts] >= 5 && total[batchPauses] == 0 {
+		t.Errorf("%d seeds had busy workers, but no batch waited for them", seedsWith[busyBursts])
+	}
 	if failed > 0 {
 		t.Errorf("%d seeds failed", failed)
 	}
