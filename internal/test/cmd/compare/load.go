@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,10 +19,12 @@ type sample struct {
 	P99       time.Duration `json:"p99_ns"`
 }
 
-// workload is a number of workers that acquire locks as fast as they can.
+// workload is a number of workers that acquire locks one after another, or requests that arrive at random.
 type workload struct {
 	workers, connections int
-	sameName             bool // acquire and release one name, instead of keeping fresh ones
+	sameName             bool          // acquire and release one name, instead of fresh ones
+	hold                 time.Duration // release a fresh lock after this long, instead of keeping it
+	gap                  time.Duration // the mean time between independent arrivals, which replace the workers
 }
 
 var lastName atomic.Int64
@@ -41,13 +44,16 @@ func (w workload) measure(ctx context.Context, c *cluster, follower bool, d time
 		entry = (entry + 1) % len(c.members)
 	}
 	var sessions []session
-	for range min(w.workers, w.connections) {
+	for range w.connections {
 		s, err := c.connect(ctx, []string{c.addresses()[entry]}, sessionTTL)
 		if err != nil {
 			return sample{}, err
 		}
 		defer s.close(ctx)
 		sessions = append(sessions, s)
+	}
+	if w.gap > 0 {
+		return w.runArrivals(ctx, sessions, d)
 	}
 	return w.run(ctx, sessions, d)
 }
@@ -73,10 +79,36 @@ func (w workload) run(ctx context.Context, sessions []session, d time.Duration) 
 	if err := group.Wait(); err != nil {
 		return sample{}, err
 	}
-	elapsed := time.Since(start)
-	all := slices.Concat(latencies...)
-	slices.Sort(all)
-	return sample{float64(len(all)) / elapsed.Seconds(), all[len(all)/2], all[len(all)*99/100]}, nil
+	return sampleOf(slices.Concat(latencies...), time.Since(start)), nil
+}
+
+// runArrivals is run for requests that do not wait for earlier ones. Every system gets the same schedule.
+func (w workload) runArrivals(ctx context.Context, sessions []session, d time.Duration) (sample, error) {
+	random := rand.New(rand.NewPCG(1, 0))
+	var schedule []time.Duration
+	for due := time.Duration(0); due < d; due += time.Duration(random.ExpFloat64() * float64(w.gap)) {
+		schedule = append(schedule, due)
+	}
+	latencies := make([]time.Duration, len(schedule))
+	group, ctx := errgroup.WithContext(ctx)
+	start := time.Now()
+	for i, due := range schedule {
+		time.Sleep(due - time.Since(start))
+		group.Go(func() (err error) {
+			latencies[i], err = w.operate(ctx, sessions[i%len(sessions)], "")
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return sample{}, err
+	}
+	return sampleOf(latencies, time.Since(start)), nil
+}
+
+func sampleOf(latencies []time.Duration, elapsed time.Duration) sample {
+	slices.Sort(latencies)
+	n := len(latencies)
+	return sample{float64(n) / elapsed.Seconds(), latencies[n/2], latencies[n*99/100]}
 }
 
 // operate performs one operation, and returns how long acquiring took.
@@ -87,9 +119,11 @@ func (w workload) operate(ctx context.Context, s session, name string) (time.Dur
 	start := time.Now()
 	release, err := s.acquire(ctx, name)
 	latency := time.Since(start)
-	if err != nil || !w.sameName {
+	keeps := !w.sameName && w.hold == 0
+	if err != nil || keeps {
 		return latency, err
 	}
+	time.Sleep(w.hold)
 	return latency, release()
 }
 

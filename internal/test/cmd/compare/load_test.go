@@ -29,6 +29,7 @@ func TestWorkload(t *testing.T) {
 	}{
 		{workload{workers: 8}, 2000, 2000},
 		{workload{workers: 1, sameName: true}, 100, 1},
+		{workload{workers: 2, hold: 10 * time.Millisecond}, 100, 100},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var mu sync.Mutex
@@ -47,6 +48,18 @@ func TestWorkload(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestArrivalsDoNotWaitForEachOther uses a system that is much slower than the arrivals.
+func TestArrivalsDoNotWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const latency = 100 * time.Millisecond
+		s := fakeSession(func(context.Context, string) error { time.Sleep(latency); return nil })
+		got, err := workload{gap: 5 * time.Millisecond}.runArrivals(t.Context(), []session{s}, 10*time.Second)
+		if err != nil || got.P99 != latency || got.PerSecond < 190 || got.PerSecond > 210 {
+			t.Errorf("got %+v and error %v, want about 200 a second, each taking %v", got, err, latency)
+		}
+	})
 }
 
 func TestWorkloadFailsOnError(t *testing.T) {

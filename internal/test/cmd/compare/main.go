@@ -31,6 +31,8 @@
 // creation of the lock's parent node. The measurements are:
 //
 //   - grants: each worker acquires names that were never used, and keeps them.
+//   - holds: eight workers acquire names that were never used, and release them after 10 ms.
+//   - independent: the same holds, but 200 requests a second arrive at random, whether or not earlier ones have finished.
 //   - pairs: one worker acquires and releases the same name, so ZooKeeper needs no extra writes.
 //   - handoffs: eight workers, each with its own connection, acquire and release the same name.
 //   - failover: the time from kill -9 of the leader to the next grant. One client knows all members and starts an
@@ -125,7 +127,7 @@ func main() {
 func parseFlags() *options {
 	o := &options{
 		systems:      []string{"distlock", "etcd", "zookeeper"},
-		measurements: []string{"grants", "pairs", "handoffs", "failover"},
+		measurements: []string{"grants", "holds", "independent", "pairs", "handoffs", "failover"},
 		workers:      []int{1, 8, 64},
 		faults:       faultIDs(),
 		tlsModes:     []bool{false, true},

@@ -97,14 +97,20 @@ func (o *options) selectedSystems() (list []system) {
 	return list
 }
 
+var handoffs = workload{workers: 8, connections: 8, sameName: true}
+
 // rows returns the selected measurements. Failover is last, because a restarted JVM is cold.
 func (o *options) rows() (list []row) {
 	for _, n := range o.workers {
-		list = append(list, row{kind: "grants", Title: "Fresh locks, " + counted(n, "worker"), workload: workload{n, o.connections, false}})
+		w := workload{workers: n, connections: min(n, o.connections)}
+		list = append(list, row{kind: "grants", Title: "Fresh locks, " + counted(n, "worker"), workload: w})
 	}
+	const hold = 10 * time.Millisecond
 	list = append(list,
-		row{kind: "pairs", Title: "Acquire and release, 1 worker", workload: workload{1, 1, true}},
-		row{kind: "handoffs", Title: "Handoffs of one lock, 8 workers", workload: workload{8, 8, true}})
+		row{kind: "holds", Title: "Holds of 10 ms, 8 workers", workload: workload{workers: 8, connections: 8, hold: hold}},
+		row{kind: "independent", Title: "Holds of 10 ms, independent arrivals", workload: workload{connections: 8, hold: hold, gap: arrivalGap}},
+		row{kind: "pairs", Title: "Acquire and release, 1 worker", workload: workload{workers: 1, connections: 1, sameName: true}},
+		row{kind: "handoffs", Title: "Handoffs of one lock, 8 workers", workload: handoffs})
 	if o.members > 1 {
 		list = append(list, row{kind: "failover", Title: failoverTitle})
 	}
@@ -117,7 +123,7 @@ func (o *options) warmUp(ctx context.Context, c *cluster) error {
 	if _, usesJVM := c.system.(zooKeeper); usesJVM {
 		d *= 15 // for the just-in-time compiler
 	}
-	for _, w := range []workload{{64, 8, false}, {8, 8, true}} {
+	for _, w := range []workload{{workers: 64, connections: 8}, handoffs} {
 		if !canMeasure(c, row{workload: w}) {
 			continue
 		}
