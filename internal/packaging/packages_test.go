@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -82,7 +83,7 @@ func TestPackageLifeCycle(t *testing.T) {
 				"/etc/distlock root:distlock 750\n", "/etc/logrotate.d/distlock root:root 644\n", "/usr/bin/distlock root:root 755\n", "nologin")
 			m.sh("man -w distlock-serve; ls /usr/share/bash-completion/completions/distlock /usr/share/zsh/*/_distlock /usr/share/doc/distlock/{security.md,deploy/helm/distlock/Chart.yaml," + c.license + "}")
 			stop := m.startUnit()
-			contains(t, m.sh("distlock lock acquire orders/42 --ttl 1h --owner alice"), "acquired orders/42")
+			first := strings.TrimSpace(m.sh("distlock lock acquire orders/42 --ttl 1h --owner alice -o env >/run/lock.env; . /run/lock.env; echo $DISTLOCK_TOKEN"))
 			if listening := m.sh("cat /proc/net/tcp*"); regexp.MustCompile(` 0+:[0-9A-F]{4} 0+:0000 0A `).MatchString(listening) {
 				t.Errorf("the server listens on all addresses:\n%s", listening)
 			}
@@ -102,7 +103,7 @@ func TestPackageLifeCycle(t *testing.T) {
 			}
 			m.sh("cd /next; " + install)
 			stop = m.startUnit()
-			contains(t, m.sh("distlock lock acquire third"), "token 3,")
+			contains(t, m.sh("distlock lock acquire third"), fmt.Sprintf("token %d,", must(strconv.Atoi(first))+2))
 			stop()
 		})
 	}

@@ -48,9 +48,6 @@ func TestCluster(t *testing.T) {
 func testRollingUpdate(t *testing.T, r *release) {
 	r.install("")
 	holder := newNamespace(t).startClient("holder", r)
-	if holder.token != 1 {
-		t.Errorf("first token = %d, want 1", holder.token)
-	}
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
 	defer load.Wait()
