@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -166,19 +167,27 @@ func testTLSAndPolicy(t *testing.T, r *release) {
 	r.acquire("secured")
 }
 
-// installEarlierChart installs the last chart that had no bootstrap Job.
-func (r *release) installEarlierChart(values string) (chart string) {
+// beforeBootstrapJob is the last commit whose chart had no bootstrap Job.
+const beforeBootstrapJob = "1fb0b80"
+
+// installChartOf installs a commit's chart with the current image. That image needs the setting address,
+// so it is removed from the settings that a copy of the chart reserves.
+func (r *release) installChartOf(commit, values string) (chart string) {
 	r.t.Helper()
-	chart = filepath.Join(build.CheckOut(r.t, "1fb0b80"), "docs/deploy/helm/distlock")
+	chart = filepath.Join(r.dir, commit)
+	must(r.t, os.CopyFS(chart, os.DirFS(filepath.Join(build.CheckOut(r.t, commit), "docs/deploy/helm/distlock"))))
+	helpers := filepath.Join(chart, "templates/_helpers.tpl")
+	text, err := os.ReadFile(helpers)
+	must(r.t, err, os.WriteFile(helpers, bytes.Replace(text, []byte(`list "address" `), []byte("list "), 1), 0o600))
 	r.setValues(values)
-	r.helm("install", "distlock", chart, "--wait", "-f", "base.yaml", "-f", "values.yaml")
+	r.helm(append([]string{"install", "distlock", chart, "--wait"}, r.valueFlags...)...)
 	return chart
 }
 
 func testEarlierChart(t *testing.T, r *release) {
-	r.installEarlierChart("")
+	r.installChartOf(beforeBootstrapJob, "")
 	holder := r.startClient("holder", r)
-	r.helm("upgrade", "distlock", r.chart, "--reuse-values", trustPods)
+	r.helm("upgrade", "distlock", r.chart, "--reuse-values")
 	r.awaitRollout()
 	r.awaitBootstrapJobs()
 	holder.checkHold()
@@ -187,7 +196,7 @@ func testEarlierChart(t *testing.T, r *release) {
 
 // testEarlierChartAfterTotalLoss drops join=true when only the StatefulSet shows that a cluster has existed.
 func testEarlierChartAfterTotalLoss(t *testing.T, r *release) {
-	earlier := r.installEarlierChart("members: 1")
+	earlier := r.installChartOf(beforeBootstrapJob, "members: 1")
 	r.helm("upgrade", "distlock", earlier, "--reuse-values", "--set", "join=true")
 	r.loseVolumes("distlock-0")
 	r.upgrade()

@@ -2,12 +2,7 @@
 
 package kubernetes
 
-import (
-	"path/filepath"
-	"testing"
-
-	"github.com/distlock/distlock/internal/test/kit/build"
-)
+import "testing"
 
 // arbitraryUser has the IDs that OpenShift would assign.
 const arbitraryUser = "podSecurityContext: {runAsUser: 1000620000, runAsGroup: 0, fsGroup: 1000620000}\n"
@@ -35,10 +30,9 @@ func testQuotaAndArbitraryUser(t *testing.T, r *release) {
 
 // testReleasedChart upgrades from a release, first with its values and then with some that it lacks.
 func testReleasedChart(t *testing.T, r *release) {
-	r.setValues("")
-	r.helm("install", "distlock", filepath.Join(build.CheckOut(t, "ba02cb0"), "docs/deploy/helm/distlock"), "--wait", "-f", "base.yaml")
+	r.installChartOf("ba02cb0", "")
 	holder := r.startClient("holder", r)
-	r.helm("upgrade", "distlock", r.chart, "--reuse-values", trustPods, "--wait", "--wait-for-jobs")
+	r.helm("upgrade", "distlock", r.chart, "--reuse-values", "--wait", "--wait-for-jobs")
 
 	values := arbitraryUser + "commonLabels: {team: shop}\nserviceAccount: {create: true}\nnetworkPolicy: {enabled: true}"
 	r.helm("upgrade", "distlock", r.chart, "--reuse-values", "-f", r.write("new.yaml", values))

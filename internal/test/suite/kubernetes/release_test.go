@@ -34,7 +34,7 @@ func newRelease(t *testing.T) *release {
 	return r
 }
 
-// trustPods is the choice that the current chart requires, and that earlier ones reject.
+// trustPods is the choice that the current chart requires.
 const trustPods = "--set=settings.address=0.0.0.0"
 
 // setValues sets the values for install, as YAML. They override those that suit one busy node.
