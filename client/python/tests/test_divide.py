@@ -342,3 +342,63 @@ def test_leaving_reports_a_recent_failure(group: Group, monkeypatch: pytest.Monk
     leave()
     ended = next(group.operator.watch(group.name + "/workers/", revision + 1))
     assert (ended.HasField("outcome"), ended.outcome.succeeded, ended.outcome.detail) == (bool(want), False, want)
+
+
+def record_bursts(monkeypatch: pytest.MonkeyPatch) -> tuple[list[int], list[int]]:
+    """Returns the iterations of the background loop in which each function is stopped, and in which each lock is released."""
+    background, iteration, stops, releases = distlock.thread.loop(), [0], [], []
+    run_once, give_back, in_threads = background._run_once, worker.give_back, distlock.client.in_threads
+
+    def count_iteration():
+        iteration[0] += 1
+        run_once()
+
+    def record_stops(work):
+        def start(*arguments):
+            stop = in_threads(work)(*arguments)
+            return lambda: (stops.append(iteration[0]), stop())
+
+        return start
+
+    monkeypatch.setattr(background, "_run_once", count_iteration)
+    monkeypatch.setattr(worker, "give_back", lambda *arguments: releases.append(iteration[0]) or give_back(*arguments))
+    monkeypatch.setattr(distlock.client, "in_threads", record_stops)
+    monkeypatch.setattr(worker, "MAX_BURST", 2, raising=False)
+    return stops, releases
+
+
+@pytest.mark.parametrize("cause", ["leave", "list"])
+def test_items_stop_a_few_at_a_time(group: Group, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
+    stops, _ = record_bursts(monkeypatch)
+    _, leave = group.join("threads")
+    until(group.loads)
+    leave() if cause == "leave" else group.items.clear()
+    until(lambda: not group.running)
+    assert len(stops) == 12 and max(collections.Counter(stops).values()) <= 2
+
+
+def test_items_are_released_a_few_at_a_time(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    stops, releases = record_bursts(monkeypatch)
+    may_return, threads = threading.Event(), []
+    group.join("threads", before=lambda item, lock: threads.append(threading.current_thread()), after=lambda item, lock: may_return.wait(60))
+    until(lambda: len(threads) == 12)
+    group.items = []
+    until(lambda: len(stops) == 12)
+
+    def end_all_calls() -> None:  # blocks the loop, so that it learns of all ends at once
+        may_return.set()
+        for thread in threads:
+            thread.join()
+
+    distlock.thread.post(end_all_calls)
+    until(lambda: len(group.locks()) == 1)
+    assert len(releases) >= 12 and max(collections.Counter(releases).values()) <= 2 + 1  # and the previous membership lock
+
+
+def test_lost_lease_stops_all_items_at_once(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    stops, _ = record_bursts(monkeypatch)
+    group.join("threads")
+    until(group.loads)
+    distlock.thread.run(group.operator._core.call(pb.RevokeRequest(lease_id=group.locks()[0].holders[0].lease_id)))
+    until(lambda: len(stops) == 12)
+    assert len(set(stops)) == 1
