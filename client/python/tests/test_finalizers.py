@@ -6,6 +6,7 @@ import gc
 import subprocess
 import sys
 import threading
+import weakref
 
 import pytest
 
@@ -226,3 +227,18 @@ client.lock("hub/a", "hub/b", wait=20).acquire()
 
 def test_collection_in_the_hub_of_gevent(distlock_server):
     subprocess.run([sys.executable, "-c", COLLECTION_IN_THE_HUB, distlock_server], check=True, timeout=60)
+
+
+def test_blocks_leave_nothing_for_the_collector(client: distlock.Client, distlock_server: str) -> None:
+    locks: "weakref.WeakSet[object]" = weakref.WeakSet()
+
+    async def run_blocks() -> None:
+        async with distlock.AsyncClient(distlock_server) as async_client:
+            for _ in range(10):
+                with client.lock("no-cycle") as lock:
+                    locks.add(lock)
+                async with async_client.lock("no-cycle") as async_lock:
+                    locks.add(async_lock)
+
+    asyncio.run(run_blocks())
+    assert len(locks) <= 2  # the background thread may not have dropped the last ones yet
