@@ -19,11 +19,6 @@ import org.jspecify.annotations.Nullable;
  * @param closedPeriods in the order of the entries; they do not count toward the limit
  */
 public record History(List<Entry> entries, List<Gap> gaps, Instant since, boolean truncated, List<ClosedPeriod> closedPeriods) {
-    /** Creates a history without closed periods. */
-    public History(List<Entry> entries, List<Gap> gaps, Instant since, boolean truncated) {
-        this(entries, gaps, since, truncated, List.of());
-    }
-
     /**
      * One acquisition on one lock: its wait, its hold, or both. Text that does not apply is empty.
      *

@@ -23,12 +23,6 @@ import org.jspecify.annotations.Nullable;
  */
 public record LockEvent(long revision, String kind, String name, Instant time, long leaseId, String owner, String principal, long token,
         boolean shared, String cause, String by, String reason, @Nullable Outcome outcome, @Nullable Closure closure) {
-    /** Creates an event without a closure. */
-    public LockEvent(long revision, String kind, String name, Instant time, long leaseId, String owner, String principal, long token,
-            boolean shared, String cause, String by, String reason, @Nullable Outcome outcome) {
-        this(revision, kind, name, time, leaseId, owner, principal, token, shared, cause, by, reason, outcome, null);
-    }
-
     static LockEvent from(Json event) {
         return new LockEvent(event.number("revision"), event.text("kind"), event.text("name"), event.time("time"), event.number("leaseId"),
                 event.text("owner"), event.text("principal"), event.number("token"), event.text("mode").equals("shared"),

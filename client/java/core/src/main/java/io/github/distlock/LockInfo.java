@@ -20,12 +20,6 @@ import java.util.Map;
  */
 public record LockInfo(String name, List<Party> holders, int holderCount, List<Party> waiters, int waiterCount, int limit, int permits,
         Duration delayRemaining, Duration minHoldRemaining, List<Closure> closures) {
-    /** Creates the state of a lock without closures. */
-    public LockInfo(String name, List<Party> holders, int holderCount, List<Party> waiters, int waiterCount, int limit, int permits,
-            Duration delayRemaining, Duration minHoldRemaining) {
-        this(name, holders, holderCount, waiters, waiterCount, limit, permits, delayRemaining, minHoldRemaining, List.of());
-    }
-
     static LockInfo read(Call call, String name) throws InterruptedException {
         return from(call.invoke("locks/get", Map.of("name", name), null).body().object("lock"));
     }
