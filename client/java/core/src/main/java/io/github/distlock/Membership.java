@@ -189,6 +189,9 @@ final class Membership {
             });
             Planner.Step step = planner.choose(view, list, kept, worker.session.now());
             for (String item : step.items()) {
+                if (task.isStopped()) { // starting thousands of threads takes seconds
+                    break;
+                }
                 worker.claims.computeIfAbsent(item, key -> new Claim(worker, lease, item, view.isFree(item), task));
             }
             return step.isWaiting();

@@ -29,6 +29,7 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -83,6 +84,30 @@ class DivideTest {
         Await.until("the item is free", () -> heldLocks().isEmpty());
         assertEquals(List.of(), Thread.getAllStackTraces().keySet().stream().filter(thread -> thread.getName().contains(group + "-")).toList());
         assertEquals(List.of(), List.copyOf(errors));
+    }
+
+    @Test
+    void leavingDuringTheStartClaimsNoMoreItems() throws Exception {
+        var claims = new AtomicInteger();
+        InheritableThreadLocal<Boolean> pauseAtFirstClaim = new InheritableThreadLocal<>() {
+            @Override
+            protected Boolean childValue(Boolean parent) { // runs in the thread that creates another
+                Thread creator = Thread.currentThread();
+                if (creator.getName().endsWith("-balance") && claims.incrementAndGet() == 1) {
+                    while (!creator.isInterrupted()) {
+                        LockSupport.park();
+                    }
+                }
+                return parent;
+            }
+        };
+        pauseAtFirstClaim.set(true);
+        Background<?> worker = divide(Items.fixed("a", "b", "c"), this::work, options);
+        Await.until("the first claim begins", () -> claims.get() == 1);
+        pauseAtFirstClaim.remove();
+        worker.interrupt();
+        assertInstanceOf(InterruptedException.class, worker.failure());
+        assertEquals(1, claims.get());
     }
 
     @Test
