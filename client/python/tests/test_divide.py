@@ -363,7 +363,7 @@ def record_bursts(monkeypatch: pytest.MonkeyPatch) -> tuple[list[int], list[int]
     monkeypatch.setattr(background, "_run_once", count_iteration)
     monkeypatch.setattr(worker, "give_back", lambda *arguments: releases.append(iteration[0]) or give_back(*arguments))
     monkeypatch.setattr(distlock.client, "in_threads", record_stops)
-    monkeypatch.setattr(worker, "MAX_BURST", 2, raising=False)
+    monkeypatch.setattr(worker, "MAX_BURST", 2)
     return stops, releases
 
 
@@ -402,3 +402,29 @@ def test_lost_lease_stops_all_items_at_once(group: Group, monkeypatch: pytest.Mo
     distlock.thread.run(group.operator._core.call(pb.RevokeRequest(lease_id=group.locks()[0].holders[0].lease_id)))
     until(lambda: len(stops) == 12)
     assert len(set(stops)) == 1
+
+
+def test_leaving_during_the_start_cancels_only_the_sent_requests(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    sent, cancelled_waiters, acquire = [], [], worker.Worker.acquire
+
+    class Semaphore(asyncio.Semaphore):
+        async def acquire(self):
+            try:
+                return await super().acquire()
+            except asyncio.CancelledError:
+                cancelled_waiters.append(self)
+                raise
+
+    async def never_grant_items(self, lease, name, wait):
+        if "/items/" in name:
+            sent.append(name)
+            await asyncio.Event().wait()
+        return await acquire(self, lease, name, wait)
+
+    monkeypatch.setattr(asyncio, "Semaphore", Semaphore)
+    monkeypatch.setattr(worker.Worker, "acquire", never_grant_items)
+    monkeypatch.setattr(worker, "MAX_TRIES", 2)
+    _, leave = group.join("threads")
+    until(lambda: len(sent) == 2)
+    leave()
+    assert (len(sent), len(cancelled_waiters)) == (2, 0)
