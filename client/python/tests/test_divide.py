@@ -344,16 +344,16 @@ def test_leaving_reports_a_recent_failure(group: Group, monkeypatch: pytest.Monk
     assert (ended.HasField("outcome"), ended.outcome.succeeded, ended.outcome.detail) == (bool(want), False, want)
 
 
-def record_bursts(monkeypatch: pytest.MonkeyPatch) -> tuple[list[int], list[int]]:
-    """Returns the iterations of the background loop in which each function is stopped, and in which each lock is released."""
-    background, iteration, stops, releases = distlock.thread.loop(), [0], [], []
-    run_once, give_back, in_threads = background._run_once, worker.give_back, distlock.client.in_threads
+def record_stops(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Returns the iterations of the background loop in which the functions are stopped."""
+    background, iteration, stops = distlock.thread.loop(), [0], []
+    run_once, in_threads = background._run_once, distlock.client.in_threads
 
     def count_iteration():
         iteration[0] += 1
         run_once()
 
-    def record_stops(work):
+    def in_recorded_threads(work):
         def start(*arguments):
             stop = in_threads(work)(*arguments)
             return lambda: (stops.append(iteration[0]), stop())
@@ -361,15 +361,14 @@ def record_bursts(monkeypatch: pytest.MonkeyPatch) -> tuple[list[int], list[int]
         return start
 
     monkeypatch.setattr(background, "_run_once", count_iteration)
-    monkeypatch.setattr(worker, "give_back", lambda *arguments: releases.append(iteration[0]) or give_back(*arguments))
-    monkeypatch.setattr(distlock.client, "in_threads", record_stops)
-    monkeypatch.setattr(worker, "MAX_BURST", 2)
-    return stops, releases
+    monkeypatch.setattr(distlock.client, "in_threads", in_recorded_threads)
+    monkeypatch.setattr(worker, "MAX_STOPS", 2)
+    return stops
 
 
 @pytest.mark.parametrize("cause", ["leave", "list"])
 def test_items_stop_a_few_at_a_time(group: Group, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
-    stops, _ = record_bursts(monkeypatch)
+    stops = record_stops(monkeypatch)
     _, leave = group.join("threads")
     until(group.loads)
     leave() if cause == "leave" else group.items.clear()
@@ -377,26 +376,38 @@ def test_items_stop_a_few_at_a_time(group: Group, monkeypatch: pytest.MonkeyPatc
     assert len(stops) == 12 and max(collections.Counter(stops).values()) <= 2
 
 
-def test_items_are_released_a_few_at_a_time(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    stops, releases = record_bursts(monkeypatch)
-    may_return, threads = threading.Event(), []
-    group.join("threads", before=lambda item, lock: threads.append(threading.current_thread()), after=lambda item, lock: may_return.wait(60))
-    until(lambda: len(threads) == 12)
-    group.items = []
-    until(lambda: len(stops) == 12)
+def test_end_of_lease_frees_the_backlog_of_releases(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    released, workers, give_back, begin = [], [], worker.give_back, worker.Worker.begin
 
-    def end_all_calls() -> None:  # blocks the loop, so that it learns of all ends at once
-        may_return.set()
-        for thread in threads:
-            thread.join()
+    async def give_back_after_all_functions(core, hold):
+        while workers[0].working:
+            await asyncio.sleep(0)
+        released.append(hold.name)
+        await give_back(core, hold)
 
-    distlock.thread.post(end_all_calls)
-    until(lambda: len(group.locks()) == 1)
-    assert len(releases) >= 12 and max(collections.Counter(releases).values()) <= 2 + 1  # and the previous membership lock
+    monkeypatch.setattr(worker.Worker, "begin", lambda self: workers.append(self) or begin(self))
+    monkeypatch.setattr(worker, "give_back", give_back_after_all_functions)
+    monkeypatch.setattr(worker, "MAX_RELEASES", 2)
+    _, leave = group.join("threads")
+    until(group.loads)
+    events = group.operator.watch(group.name + "/items/")
+    leave()
+    assert len(released) == 2 + 1 and not group.locks()  # and the membership lock
+    assert {next(events).cause for _ in group.items} == {pb.END_CAUSE_RELEASED}
+
+
+def test_running_function_does_not_delay_the_backlog_of_releases(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "MAX_RELEASES", 1)
+    may_return = threading.Event()
+    _, leave = group.join("threads", after=lambda item, lock: item != "00" or may_return.wait(60))
+    group.stack.callback(may_return.set)
+    until(group.loads)
+    threading.Thread(target=leave, daemon=True).start()
+    until(lambda: [lock.name for lock in group.locks()] == [f"{group.name}/items/00"])
 
 
 def test_lost_lease_stops_all_items_at_once(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    stops, _ = record_bursts(monkeypatch)
+    stops = record_stops(monkeypatch)
     group.join("threads")
     until(group.loads)
     distlock.thread.run(group.operator._core.call(pb.RevokeRequest(lease_id=group.locks()[0].holders[0].lease_id)))
