@@ -1,5 +1,6 @@
 import type { DistlockError } from "../errors.js";
 import type { Message } from "../messages.js";
+import type { Table } from "../table.js";
 import type { Cleanup } from "./cleanup.js";
 import type { Loss, Renewer } from "./renewer.js";
 import type { Servers } from "./servers.js";
@@ -25,7 +26,7 @@ export interface Context {
   cleanup: Cleanup;
   waiters: Waiters;
   /** The leases that are being renewed, by ID. */
-  leases: Map<number, RenewedLease>;
+  leases: Table<RenewedLease>;
   pushes: { overtook(leaseId: number): boolean };
   /** The client's timeout for calls that do not wait, in milliseconds. */
   timeout: number;

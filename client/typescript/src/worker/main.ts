@@ -4,6 +4,7 @@ import { workerData } from "node:worker_threads";
 import { joinClock, syncClock } from "../clock.js";
 import { closed } from "../errors.js";
 import { type Message, type Operations, type Request, type StampedRequest, toPlain, type WorkerData } from "../messages.js";
+import { Table } from "../table.js";
 import { Cancellation } from "./cancellation.js";
 import { Core } from "./core.js";
 import { Queue } from "./queue.js";
@@ -21,7 +22,7 @@ Error.stackTraceLimit = 0; // the caller receives errors without their stacks, w
 /** The messages that have not been posted. Replies share a post, because each one wakes the caller's thread. */
 let outbox: Message[] = [];
 const core = new Core(config, post);
-const running = new Map<number, Cancellation>();
+const running = new Table<Cancellation>();
 
 const inbox = new Queue<Request>();
 /** Requests wait until the clock is synchronized, because their timestamps are as old as the thread's startup. */

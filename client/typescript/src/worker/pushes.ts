@@ -1,3 +1,4 @@
+import type { Table } from "../table.js";
 import type { RenewedLease } from "./context.js";
 import type { Pushes } from "./stream.js";
 
@@ -6,11 +7,11 @@ const MAX_EARLY = 10_000;
 
 /** Applies the losses and recalls that the server pushes. Either can overtake the grant that it concerns. */
 export class PushRouter {
-  readonly #leases: ReadonlyMap<number, RenewedLease>;
+  readonly #leases: Table<RenewedLease>;
   /** The IDs of unknown leases that have had a push, oldest first. */
   readonly #early = new Set<number>();
 
-  constructor(leases: ReadonlyMap<number, RenewedLease>) {
+  constructor(leases: Table<RenewedLease>) {
     this.#leases = leases;
   }
 

@@ -2,6 +2,7 @@
 
 import { now } from "../clock.js";
 import type { Cause } from "../info.js";
+import { Table } from "../table.js";
 import { type Failure, fromFailure, noResponse, parseObject, Transient } from "./failure.js";
 import { Liveness } from "./liveness.js";
 import type { Incoming, Outgoing } from "./request.js";
@@ -75,7 +76,7 @@ export class Stream {
   readonly #socket: Socket;
   readonly #adaptiveTimeout: AdaptiveTimeout;
   readonly #events: StreamEvents;
-  readonly #pending = new Map<number, Pending>();
+  readonly #pending = new Table<Pending>();
   #lastId = 0;
   #batch = "";
   /** The pending health check. */
