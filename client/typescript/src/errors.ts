@@ -148,6 +148,15 @@ export function invalid(field: string, message: string): InvalidError {
   return new InvalidError(`${field}: ${message}`, "INVALID_ARGUMENT");
 }
 
+/** Returns an error without a stack, because every release needs one, and capturing it takes a sixth of the calling thread's time. */
+export function released(subject: string): ReleasedError {
+  const limit = Error.stackTraceLimit;
+  Reflect.set(Error, "stackTraceLimit", 0); // an assignment would throw under --frozen-intrinsics
+  const error = new ReleasedError(`${subject} has been released`, "RELEASED");
+  Reflect.set(Error, "stackTraceLimit", limit);
+  return error;
+}
+
 export function closed(): ClosedError {
   return new ClosedError("the client is closed", "CLOSED");
 }

@@ -192,3 +192,12 @@ test("close ends watches, leaders and later calls", async (t) => {
   await watching;
   assert.equal((await bob.get("closing")).holderCount, 0);
 });
+
+test("check reports where a released lock is used, and a release leaves other stacks alone", async (t) => {
+  const limit = Error.stackTraceLimit;
+  const lock = await connect(t, server.url).acquire("used late");
+  await lock.release();
+  const useLate = (): void => lock.check();
+  assert.throws(useLate, { name: "ReleasedError", stack: /^ReleasedError: lock "used late" has been released\n.*useLate/s });
+  assert.equal(Error.stackTraceLimit, limit);
+});
