@@ -45,6 +45,22 @@ writeFileSync(program, `
     console.log(JSON.stringify(warnings));
   })();`);
 
+/** Its requests overflow the mailbox, and some exceed a slot. The command succeeds only if the releases go out while it blocks the event loop. */
+writeFileSync(join(project, "burst.cjs"), `
+  const { Distlock } = require("@distlock/client");
+  const [url, name, distlock, grpc] = process.argv.slice(2);
+  (async () => {
+    const client = new Distlock(url, { onWarning: () => undefined });
+    const names = Array.from({ length: 600 }, (_, i) => name + "/é/" + i);
+    const locks = await Promise.all(names.map((each, i) => client.acquire(each, { ttl: "1h", value: "😀".repeat(i) })));
+    const releases = locks.map((lock) => lock.release());
+    const { status } = require("node:child_process").spawnSync(distlock, ["lock", "acquire", names[0], names[599], "--wait", "1m", "--endpoints", grpc]);
+    await Promise.all(releases);
+    const aborted = await client.using(name, {}, (signal) => (signal.throwIfAborted(), signal.aborted));
+    await client.close();
+    console.log(JSON.stringify([status, aborted, locks.every((lock, i) => lock.names[0] === names[i] && lock.signal.aborted)]));
+  })();`);
+
 const at = (name: string): string => join(project, name);
 for (const args of [["init"], ["server", "--host", "127.0.0.1"], ["client", "billing"]]) await run(distlock, ["cert", ...args, "--dir", project]);
 writeFileSync(at("policy.yaml"), 'bindings: [{role: operator, principals: ["*"]}]');
@@ -61,6 +77,12 @@ for (const [name, { binary, args, hasSocket, tls }] of Object.entries(runtimes))
   test(`${name} uses the TLS files or refuses them`, { skip: !tls }, async () => {
     const { stdout } = await run(join(dir, "node_modules", name, binary), [...args, "tls.cjs", secure.url, name], { env, cwd: project, timeout: 120_000 });
     assert.match(stdout, tls === "works" ? /^cert:billing\n$/ : /^tls: .*upgrade to Bun/);
+  });
+
+  test(`${name} sends a burst of releases while the event loop is blocked`, async () => {
+    const options = { env, cwd: project, timeout: 120_000 };
+    const { stdout } = await run(join(dir, "node_modules", name, binary), [...args, "burst.cjs", server.url, name, distlock, server.grpc], options);
+    assert.equal(stdout, "[0,false,true]\n");
   });
 
   test(`${name} works with a host name, and warns once if it has no socket`, async () => {

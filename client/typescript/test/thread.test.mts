@@ -6,10 +6,16 @@ import os from "node:os";
 import * as file from "node:test";
 import { test } from "node:test";
 import type { Worker } from "node:worker_threads";
-import { type Lock, LostError, type Warning } from "@distlock/client";
+import { type Distlock, type Lock, LostError, type Warning } from "@distlock/client";
+import { SLOT_BYTES, SLOTS } from "../src/mailbox.js";
 import { aborted, connect, packageDir, proxy, run, serve } from "./helpers.mjs";
 
 const server = await serve(file);
+
+/** Requests twice as many locks as the mailbox has slots. */
+function acquireMany(client: Distlock, prefix: string): Promise<Lock>[] {
+  return Array.from({ length: 2 * SLOTS }, (_, i) => client.acquire(`${prefix}/${i}`, { ttl: "1h" }));
+}
 
 test("after three blocked TTLs, a live lock is held and a lost one is not", async (t) => {
   const direct = connect(t, server.url);
@@ -34,6 +40,50 @@ test("after three blocked TTLs, a live lock is held and a lost one is not", asyn
   assert.deepEqual([live.held, live.signal.aborted, live.passHeaders()["Distlock-Token"]], [true, false, `${live.token}`]);
   assert.throws(() => broken.check(), { cause: "force-released", by: "ann" });
   assert.deepEqual([recalled.recalled.aborted, recalled.recall?.by], [true, "bob"]);
+});
+
+test("an unawaited release goes out while the event loop is blocked", async (t) => {
+  const lock = await connect(t, server.url).acquire("unawaited", { ttl: "1h" });
+  const released = lock.release();
+  assert.equal(server.blockOn("lock", "acquire", "unawaited", "--wait", "1m"), 0);
+  await released;
+});
+
+test("a burst of unawaited releases goes out while the event loop is blocked", async (t) => {
+  const locks = await Promise.all(acquireMany(connect(t, server.url), "burst"));
+  const releases = locks.map((lock) => lock.release());
+  const names = [0, SLOTS - 1, SLOTS, 2 * SLOTS - 1].map((i) => `burst/${i}`);
+  assert.equal(server.blockOn("lock", "acquire", ...names, "--wait", "1m"), 0);
+  await Promise.all(releases);
+});
+
+test("a small request does not overtake a large one", async (t) => {
+  const client = connect(t, server.url);
+  const large = "😀".repeat(SLOT_BYTES / 2);
+  const lock = await client.acquire("large", { value: large });
+  assert.equal((await client.get("large")).holders[0].metadata.value, large);
+  await Promise.all([lock.setValue(`${large}!`), lock.setValue("small")]);
+  assert.equal((await client.get("large")).holders[0].metadata.value, "small");
+});
+
+test("close leaves nothing of the requests that precede it", async (t) => {
+  for (const isStarted of [false, true]) {
+    const client = connect(t, server.url);
+    if (isStarted) await client.acquire("closed/first", { ttl: "1h" });
+    const refused = acquireMany(client, "closed").map((request) => assert.rejects(request, { name: "ClosedError" }));
+    await client.close();
+    await Promise.all(refused);
+    for await (const lock of connect(t, server.url).list("closed/")) assert.equal(lock.holderCount, 0, lock.name);
+  }
+});
+
+test("requests that a dead worker has not read fail, and its replacement does not run them", async (t) => {
+  const client = connect(t, server.url);
+  const started = once(process, "worker") as Promise<[Worker]>;
+  await client.get("unread");
+  void (await started)[0].terminate();
+  await Promise.all(acquireMany(client, "unread").map((request) => assert.rejects(request, { reason: "WORKER_FAILED" })));
+  assert.equal((await client.get("unread/0")).holderCount, 0);
 });
 
 test("the caller's thread enforces the deadline without the worker", async (t) => {

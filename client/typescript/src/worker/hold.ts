@@ -1,6 +1,6 @@
 import { Alarm } from "../alarm.js";
 import { now } from "../clock.js";
-import { Deadline, type DeadlineCause, localDeadline } from "../deadline.js";
+import { type Deadline, type DeadlineCause, localDeadline } from "../deadline.js";
 import { parseDuration } from "../duration.js";
 import { describeLock, DistlockError, LostError, NotHeldError, ReleasedError } from "../errors.js";
 import type { Outcome } from "../info.js";
@@ -51,10 +51,10 @@ export class Hold implements LeasedHold {
   ) {
     const name = args.fields.names[0] ?? "";
     this.#context = context;
-    this.#deadline = new Deadline(args.handle.cell);
+    this.#deadline = args.handle.deadline;
     this.#identity = { leaseId: lease.id, name, token };
     this.#lockDelay = parseDuration(args.fields.lockDelay);
-    this.#metadata = args.fields.metadata;
+    this.#metadata = args.fields.metadata ?? {};
     this.handleId = args.handle.id;
     this.names = args.fields.names;
     this.subject = describeLock(name);

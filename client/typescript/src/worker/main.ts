@@ -1,13 +1,13 @@
 // The worker thread's entry point. It runs the caller's requests and replies to them.
 
 import { workerData } from "node:worker_threads";
-import { joinClock, syncClock } from "../clock.js";
+import { joinClock } from "../clock.js";
 import { closed } from "../errors.js";
-import { type Message, type Operations, type Request, type StampedRequest, toPlain, type WorkerData } from "../messages.js";
+import { type Message, type Operations, type Request, toPlain, type WorkerData } from "../messages.js";
+import { receiveRequests } from "../requests.js";
 import { Table } from "../table.js";
 import { Cancellation } from "./cancellation.js";
 import { Core } from "./core.js";
-import { Queue } from "./queue.js";
 
 /** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals. */
 const REQUESTS_PER_TURN = 32;
@@ -15,7 +15,7 @@ const HEARTBEAT_INTERVAL = 500;
 /** The caller never sees this error, because it throws its own signal's reason. */
 const CANCELED = new Error("the call was canceled");
 
-const { config, port, clock, done, heartbeat } = workerData as WorkerData;
+const { config, port, mailbox, clock, done, heartbeat } = workerData as WorkerData;
 joinClock(clock);
 Error.stackTraceLimit = 0; // the caller receives errors without their stacks, which are slow to capture
 
@@ -24,15 +24,15 @@ let outbox: Message[] = [];
 const core = new Core(config, post);
 const running = new Table<Cancellation>();
 
-const inbox = new Queue<Request>();
+/** The requests that wait for their turn, in the batches that they arrived in. */
+const inbox: Request[][] = [];
 /** Requests wait until the clock is synchronized, because their timestamps are as old as the thread's startup. */
 let synchronized = false;
 let handledThisTurn = 0;
 
-port.on("message", (request: StampedRequest) => {
-  syncClock(request.timestamp);
-  synchronized ||= request.operation === "sync" || request.operation === "close";
-  inbox.add(request);
+receiveRequests(port, mailbox, (requests) => {
+  synchronized ||= requests.some(({ operation }) => operation === "sync" || operation === "close");
+  inbox.push(requests);
   if (synchronized) handleInbox();
 });
 post({ type: "started", id: 0 });
@@ -45,14 +45,15 @@ function post(message: Message): void {
 }
 
 function flushOutbox(): void {
-  if (outbox.length > 0) port.postMessage(outbox);
+  if (outbox.length > 0) port.postMessage(JSON.stringify(outbox));
   outbox = [];
 }
 
 function handleInbox(): void {
-  while (inbox.size > 0 && handledThisTurn < REQUESTS_PER_TURN) {
+  while (inbox[0] && handledThisTurn < REQUESTS_PER_TURN) {
     if (handledThisTurn++ === 0) setImmediate(nextTurn);
-    const request = inbox.shift() as Request;
+    const request = inbox[0].shift() as Request;
+    if (inbox[0].length === 0) inbox.shift();
     if ("args" in request) void run(request);
     else if (request.operation === "cancel") running.get(request.id)?.abort(CANCELED);
   }

@@ -25,7 +25,7 @@ export async function recordReplaced(context: Context, { fields }: AcquireArgs, 
       if (owner !== "" && owner !== fields.owner && !owner.includes(", ")) owners.add(owner);
     }
   }
-  return withReplaced(fields.metadata, [...owners].slice(0, MAX_REPLACED).join(", "));
+  return withReplaced(fields.metadata ?? {}, [...owners].slice(0, MAX_REPLACED).join(", "));
 }
 
 /** Adds the replaced owners to metadata, unless it already lists some or would become too large. */
