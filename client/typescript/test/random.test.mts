@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import crypto from "node:crypto";
 import fs from "node:fs";
 import { test, type TestContext } from "node:test";
-import { randomRequestId } from "../src/random.js";
+import { randomRequestId, withOpenDevice } from "../src/random.js";
 
 const skip = process.platform !== "linux";
 
@@ -23,6 +23,21 @@ test("each request ID is read from the kernel, and no descriptor stays open", { 
   assert.notEqual(randomRequestId(), randomRequestId());
   assert.deepEqual(open.mock.calls.map((call) => call.arguments[0]), ["/dev/urandom", "/dev/urandom"]);
   assert.deepEqual(close.mock.calls.map((call) => call.arguments[0]), open.mock.calls.map((call) => call.result));
+});
+
+test("a batch opens the device once, but reads no ID in advance", { skip }, (t) => {
+  const [open, read, close] = [t.mock.method(fs, "openSync"), t.mock.method(fs, "readSync"), t.mock.method(fs, "closeSync")];
+  withOpenDevice(() => undefined);
+  assert.equal(open.mock.callCount(), 0);
+  const batch = (): void => {
+    randomRequestId();
+    assert.deepEqual(read.mock.calls.map((call) => call.result), [8]);
+    randomRequestId();
+    assert.deepEqual(read.mock.calls.map((call) => call.result), [8, 8]);
+    throw new RangeError("the batch failed");
+  };
+  assert.throws(() => withOpenDevice(batch), RangeError);
+  assert.deepEqual([open.mock.callCount(), close.mock.callCount()], [1, 1]);
 });
 
 test("request IDs differ without the device", (t) => {

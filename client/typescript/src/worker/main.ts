@@ -4,6 +4,7 @@ import { workerData } from "node:worker_threads";
 import { joinClock } from "../clock.js";
 import { closed } from "../errors.js";
 import { type Message, type Operations, type Request, toPlain, type WorkerData } from "../messages.js";
+import { withOpenDevice } from "../random.js";
 import { receiveRequests } from "../requests.js";
 import { Table } from "../table.js";
 import { Cancellation } from "./cancellation.js";
@@ -33,7 +34,7 @@ let handledThisTurn = 0;
 receiveRequests(port, mailbox, (requests) => {
   synchronized ||= requests.some(({ operation }) => operation === "sync" || operation === "close");
   inbox.push(requests);
-  if (synchronized) handleInbox();
+  if (synchronized) withOpenDevice(handleInbox);
 });
 post({ type: "started", id: 0 });
 
@@ -61,7 +62,7 @@ function handleInbox(): void {
 
 function nextTurn(): void {
   handledThisTurn = 0;
-  handleInbox();
+  withOpenDevice(handleInbox);
 }
 
 async function run({ id, operation, args }: Extract<Request, { args: unknown }>): Promise<void> {
