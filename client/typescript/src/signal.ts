@@ -28,6 +28,29 @@ export class RefreshingController {
   }
 }
 
+const READ = Symbol("read");
+
+type RefreshingSignal = AbortSignal & { [READ](key: "aborted" | "reason"): unknown };
+
+/** All signals share these functions, because V8 gives an object with its own accessors a slow layout. */
+const OVERRIDES: PropertyDescriptorMap & ThisType<RefreshingSignal> = {
+  aborted: {
+    get() {
+      return this[READ]("aborted");
+    },
+  },
+  reason: {
+    get() {
+      return this[READ]("reason");
+    },
+  },
+  throwIfAborted: {
+    value() {
+      if (this.aborted) throw this.reason;
+    },
+  },
+};
+
 function newController(refresh: () => void): AbortController {
   const controller = new AbortController();
   const { signal } = controller;
@@ -36,15 +59,7 @@ function newController(refresh: () => void): AbortController {
     refresh();
     return Reflect.get(AbortSignal.prototype, key, signal);
   };
-  Object.defineProperties(signal, {
-    aborted: { get: () => read("aborted") },
-    reason: { get: () => read("reason") },
-    throwIfAborted: {
-      value: () => {
-        if (signal.aborted) throw signal.reason;
-      },
-    },
-  });
+  Object.defineProperties(Object.defineProperty(signal, READ, { value: read }), OVERRIDES);
   return controller;
 }
 
