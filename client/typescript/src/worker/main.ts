@@ -9,6 +9,7 @@ import { receiveRequests } from "../requests.js";
 import { Table } from "../table.js";
 import { Cancellation } from "./cancellation.js";
 import { Core } from "./core.js";
+import { Queue } from "./queue.js";
 
 /** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals. */
 const REQUESTS_PER_TURN = 32;
@@ -26,14 +27,15 @@ const core = new Core(config, post);
 const running = new Table<Cancellation>();
 
 /** The requests that wait for their turn, in the batches that they arrived in. */
-const inbox: Request[][] = [];
+const inbox = new Queue<Request[]>();
+let currentBatch: Request[] = [];
 /** Requests wait until the clock is synchronized, because their timestamps are as old as the thread's startup. */
 let synchronized = false;
 let handledThisTurn = 0;
 
 receiveRequests(port, mailbox, (requests) => {
   synchronized ||= requests.some(({ operation }) => operation === "sync" || operation === "close");
-  inbox.push(requests);
+  inbox.add(requests);
   if (synchronized) withOpenDevice(handleInbox);
 });
 post({ type: "started", id: 0 });
@@ -51,10 +53,11 @@ function flushOutbox(): void {
 }
 
 function handleInbox(): void {
-  while (inbox[0] && handledThisTurn < REQUESTS_PER_TURN) {
+  while (handledThisTurn < REQUESTS_PER_TURN) {
+    if (currentBatch.length === 0) currentBatch = inbox.shift() ?? [];
+    const request = currentBatch.shift();
+    if (!request) return;
     if (handledThisTurn++ === 0) setImmediate(nextTurn);
-    const request = inbox[0].shift() as Request;
-    if (inbox[0].length === 0) inbox.shift();
     if ("args" in request) void run(request);
     else if (request.operation === "cancel") running.get(request.id)?.abort(CANCELED);
   }
