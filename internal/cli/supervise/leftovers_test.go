@@ -4,8 +4,10 @@ package supervise
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -79,6 +81,9 @@ func TestUnfinishedWork(t *testing.T) {
 			continue // the portable mode sees only the command's group
 		}
 		t.Run(name, func(t *testing.T) {
+			if _, err := exec.LookPath("timeout"); err != nil && strings.HasPrefix(x.script, "timeout") {
+				t.Skip(err)
+			}
 			s, err := New()
 			if err != nil {
 				t.Fatal(err)
