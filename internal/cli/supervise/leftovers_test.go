@@ -84,6 +84,9 @@ func TestUnfinishedWork(t *testing.T) {
 			if _, err := exec.LookPath("timeout"); err != nil && strings.HasPrefix(x.script, "timeout") {
 				t.Skip(err)
 			}
+			if syscall.Getpgrp() == 0 && strings.HasPrefix(x.script, "exec setsid") {
+				t.Skip("this process group is in another PID namespace, so the command leads its own, and cannot start a session")
+			}
 			s, err := New()
 			if err != nil {
 				t.Fatal(err)
