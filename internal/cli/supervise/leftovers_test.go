@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -69,6 +68,11 @@ func TestUnfinishedWork(t *testing.T) {
 	leave := func(start, program string) string {
 		return start + ` & until grep -qx ` + program + ` /proc/$!/comm; do sleep 0.01; done`
 	}
+	probes := map[string]string{
+		"work in another group": "timeout 1000 true",
+		// If this group is in another PID namespace, the command leads its own, and cannot start a session.
+		"the command's own session": `read -r _ _ _ _ group _ </proc/self/stat; test "$group" != 0`,
+	}
 	for name, x := range map[string]struct{ script, want string }{
 		"work":                      {leave(`cat "$0"`, "cat"), `^[0-9]+ \(cat\)$`},
 		"sleep":                     {leave(`sleep 1000`, "sleep"), `^$`},
@@ -81,12 +85,7 @@ func TestUnfinishedWork(t *testing.T) {
 			continue // the portable mode sees only the command's group
 		}
 		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath("timeout"); err != nil && strings.HasPrefix(x.script, "timeout") {
-				t.Skip(err)
-			}
-			if syscall.Getpgrp() == 0 && strings.HasPrefix(x.script, "exec setsid") {
-				t.Skip("this process group is in another PID namespace, so the command leads its own, and cannot start a session")
-			}
+			requireTool(t, probes[name])
 			s, err := New()
 			if err != nil {
 				t.Fatal(err)
@@ -105,5 +104,13 @@ func TestUnfinishedWork(t *testing.T) {
 				t.Errorf("result = %+v (%v), want code 0 and the unfinished work %s", got, err, x.want)
 			}
 		})
+	}
+}
+
+// requireTool skips a test if a shell command fails, because its tool is missing or too old.
+func requireTool(t *testing.T, probe string) {
+	t.Helper()
+	if out, err := exec.Command("sh", "-c", probe).CombinedOutput(); err != nil {
+		t.Skipf("this test needs %q to work: %v: %s", probe, err, out)
 	}
 }

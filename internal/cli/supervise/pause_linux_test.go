@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"runtime"
@@ -207,14 +206,6 @@ func TestSignalsWaitForResumption(t *testing.T) {
 	}
 	s.renew()
 	s.expectOutput("handler")
-}
-
-// requireTool skips a test if a shell command fails, because its tool is missing or too old.
-func requireTool(t *testing.T, probe string) {
-	t.Helper()
-	if out, err := exec.Command("sh", "-c", probe).CombinedOutput(); err != nil {
-		t.Skipf("this test needs %q to work: %v: %s", probe, err, out)
-	}
 }
 
 // TestWrappersRunAfterPause covers programs that react when their child stops, or that already trace it.
