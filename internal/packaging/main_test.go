@@ -87,7 +87,8 @@ func TestArchiveInstalls(t *testing.T) {
 	want := fmt.Sprintf("distlock v%s (commit %s, %s, linux/%s)\n", testVersion, built.commit, runtime.Version(), host.arch)
 	contains(t, m.sh("cd /run\n"+documented(t, "docs/install.md", "SHA256SUMS")+"distlock version"), ".tar.gz: OK\n", want)
 	contains(t, m.sh("MANWIDTH=200 man distlock lock"), "distlock-lock-acquire(1)")
-	contains(t, m.sh("MANWIDTH=200 man distlock-run"), "Run a command while holding a lock", "-E, --conflict-exit-code int", "(default 75)", "distlock run -- -name -- CMD")
+	contains(t, m.sh("MANWIDTH=200 man distlock-run"), "Run a command while holding a lock",
+		"-E, --conflict-exit-code int", "(default 75)", "distlock run -- -name -- CMD")
 	contains(t, m.sh("source /usr/local/share/bash-completion/completions/distlock; complete -p distlock"), "__start_distlock")
 	contains(t, m.sh("tar xzOf /download/*.tar.gz LICENSE THIRD-PARTY-LICENSES"), "Apache License", "==== github.com/hashicorp/raft@", "Mozilla Public License")
 }
