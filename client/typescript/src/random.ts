@@ -7,9 +7,11 @@ interface DenoGlobal {
   permissions: { querySync(permission: { name: "read"; path: string }): { state: string } };
 }
 
-/** The open device. An idle process has no descriptor, which would have to be closed before a checkpoint. */
-let descriptor: number | undefined;
-let keepsOpen = false;
+const ID_BYTES = 8;
+const IDS_PER_READ = 32;
+
+/** The bytes for the request IDs of the current batch, whose first `left` are unused. */
+let batch: { bytes?: Buffer; left: number } | undefined;
 
 /**
  * Returns up to 32 bytes for a value that must be unique. They come from the kernel, because
@@ -22,34 +24,42 @@ export function uniqueBytes(count: number): Buffer {
 
 /** Returns a request ID from 1 to 2^63-1. It is a string, because a number has only 53 bits. */
 export function randomRequestId(): string {
-  return String(uniqueBytes(8).readBigUInt64LE() >> 1n || 1n);
+  const bits = takeFromBatch() ?? uniqueBytes(ID_BYTES).readBigUInt64LE();
+  return String(bits >> 1n || 1n);
 }
 
 /**
- * Keeps the device open between the reads of a synchronous function, because opening it costs more than a read.
- * Each value is still read when it is needed, so the process holds no unused bytes that its clones could share.
+ * Lets the request IDs of a synchronous function share a read. The function may only start calls that the program has already made.
+ * The unused bytes are dropped when it ends, so no call that is made after a snapshot gets bytes from before it.
  */
-export function withOpenDevice(run: () => void): void {
-  keepsOpen = true;
+export function withSharedRead(startCalls: () => void): void {
+  batch = { left: 0 };
   try {
-    run();
+    startCalls();
   } finally {
-    keepsOpen = false;
-    closeDevice();
+    batch = undefined;
   }
 }
 
-/** Returns undefined if the device is missing or forbidden. */
+function takeFromBatch(): bigint | undefined {
+  if (!batch) return undefined;
+  if (batch.left === 0) batch = { bytes: readDevice(IDS_PER_READ * ID_BYTES), left: IDS_PER_READ * ID_BYTES };
+  batch.left -= ID_BYTES;
+  return batch.bytes?.readBigUInt64LE(batch.left);
+}
+
+/** Returns undefined if the device is missing or forbidden. It keeps no descriptor, which would have to be closed before a checkpoint. */
 function readDevice(count: number): Buffer | undefined {
+  let descriptor: number | undefined;
   try {
-    descriptor ??= openDevice();
+    descriptor = openDevice();
     if (descriptor === undefined) return undefined;
     const bytes = Buffer.allocUnsafe(count);
     return readSync(descriptor, bytes, 0, count, null) === count ? bytes : undefined;
   } catch {
     return undefined;
   } finally {
-    if (!keepsOpen) closeDevice();
+    if (descriptor !== undefined) closeSync(descriptor);
   }
 }
 
@@ -58,9 +68,4 @@ function openDevice(): number | undefined {
   const deno = (globalThis as { Deno?: DenoGlobal }).Deno;
   if (deno && deno.permissions.querySync({ name: "read", path: DEVICE }).state !== "granted") return undefined; // it would prompt the user
   return openSync(DEVICE, "r");
-}
-
-function closeDevice(): void {
-  if (descriptor !== undefined) closeSync(descriptor);
-  descriptor = undefined;
 }

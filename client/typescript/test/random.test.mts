@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import crypto from "node:crypto";
 import fs from "node:fs";
 import { test, type TestContext } from "node:test";
-import { randomRequestId, withOpenDevice } from "../src/random.js";
+import { randomRequestId, withSharedRead } from "../src/random.js";
 
 const skip = process.platform !== "linux";
 
@@ -25,24 +25,36 @@ test("each request ID is read from the kernel, and no descriptor stays open", { 
   assert.deepEqual(close.mock.calls.map((call) => call.arguments[0]), open.mock.calls.map((call) => call.result));
 });
 
-test("a batch opens the device once, but reads no ID in advance", { skip }, (t) => {
-  const [open, read, close] = [t.mock.method(fs, "openSync"), t.mock.method(fs, "readSync"), t.mock.method(fs, "closeSync")];
-  withOpenDevice(() => undefined);
-  assert.equal(open.mock.callCount(), 0);
-  const batch = (): void => {
+test("a batch shares its reads, and uses no bytes twice", { skip }, (t) => {
+  freezeProcess(t);
+  const [read, close] = [t.mock.method(fs, "readSync"), t.mock.method(fs, "closeSync")];
+  withSharedRead(() => undefined);
+  assert.equal(read.mock.callCount(), 0);
+  withSharedRead(() => assert.equal(new Set(Array.from({ length: 65 }, randomRequestId)).size, 65));
+  assert.deepEqual([read.mock.callCount(), close.mock.callCount()], [3, 3]);
+});
+
+test("no later call gets the bytes that a batch has left, even if it failed", { skip }, (t) => {
+  const read = t.mock.method(fs, "readSync");
+  const failingBatch = (): void => {
     randomRequestId();
-    assert.deepEqual(read.mock.calls.map((call) => call.result), [8]);
-    randomRequestId();
-    assert.deepEqual(read.mock.calls.map((call) => call.result), [8, 8]);
     throw new RangeError("the batch failed");
   };
-  assert.throws(() => withOpenDevice(batch), RangeError);
-  assert.deepEqual([open.mock.callCount(), close.mock.callCount()], [1, 1]);
+  const calls = [() => withSharedRead(randomRequestId), () => assert.throws(() => withSharedRead(failingBatch), RangeError), randomRequestId];
+  for (const first of calls) {
+    for (const second of calls) {
+      first();
+      read.mock.resetCalls();
+      second();
+      assert.equal(read.mock.callCount(), 1);
+    }
+  }
 });
 
 test("request IDs differ without the device", (t) => {
   t.mock.method(fs, "openSync", () => assert.fail("no permission"));
   assert.notEqual(randomRequestId(), randomRequestId());
+  withSharedRead(() => assert.notEqual(randomRequestId(), randomRequestId()));
 });
 
 test("Deno is not made to prompt for the device", (t) => {

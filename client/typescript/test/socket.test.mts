@@ -127,6 +127,15 @@ test("waiters share the socket, and a late one receives a handover", async (t) =
   assert.equal((await Promise.race(waits)).leaseId, leaseId);
 });
 
+test("a burst goes out in parts, so that the server can start on it early", async (t) => {
+  const relay = await Relay.start(t);
+  const client = await streaming(t, relay);
+  const sizes: number[] = [];
+  relay.sockets[0].on("message", (data: RawData) => sizes.push(String(data).split('"acquire":').length - 1));
+  await Promise.all(Array.from({ length: 1000 }, (_, i) => client.acquire(`parts/${i}`, { ttl })));
+  assert.ok(sizes.length > 0 && sizes.every((size) => size <= 32), `the messages had ${sizes.join(", ")} acquisitions`);
+});
+
 const refusals: Record<string, (socket: Duplex) => void> = {
   refuses: (socket) => socket.end("HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"),
   resets: (socket) => socket.destroy(),

@@ -4,14 +4,14 @@ import { workerData } from "node:worker_threads";
 import { joinClock } from "../clock.js";
 import { closed } from "../errors.js";
 import { type Message, type Operations, type Request, toPlain, type WorkerData } from "../messages.js";
-import { withOpenDevice } from "../random.js";
+import { withSharedRead } from "../random.js";
 import { receiveRequests } from "../requests.js";
 import { Table } from "../table.js";
 import { Cancellation } from "./cancellation.js";
 import { Core } from "./core.js";
 import { Queue } from "./queue.js";
 
-/** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals. */
+/** A burst of requests is spread over turns of the event loop, so that it cannot delay renewals, and the server can start on it early. */
 const REQUESTS_PER_TURN = 32;
 const HEARTBEAT_INTERVAL = 500;
 /** The caller never sees this error, because it throws its own signal's reason. */
@@ -26,7 +26,7 @@ let outbox: Message[] = [];
 const core = new Core(config, post);
 const running = new Table<Cancellation>();
 
-/** The requests that wait for their turn, in the batches that they arrived in. */
+/** The requests that wait for their turn, in the batches that they arrived in. A Queue of single requests would be slower. */
 const inbox = new Queue<Request[]>();
 let currentBatch: Request[] = [];
 /** Requests wait until the clock is synchronized, because their timestamps are as old as the thread's startup. */
@@ -36,7 +36,7 @@ let handledThisTurn = 0;
 receiveRequests(port, mailbox, (requests) => {
   synchronized ||= requests.some(({ operation }) => operation === "sync" || operation === "close");
   inbox.add(requests);
-  if (synchronized) withOpenDevice(handleInbox);
+  if (synchronized) withSharedRead(handleInbox);
 });
 post({ type: "started", id: 0 });
 
@@ -53,19 +53,22 @@ function flushOutbox(): void {
 }
 
 function handleInbox(): void {
+  const startsTurn = handledThisTurn === 0;
   while (handledThisTurn < REQUESTS_PER_TURN) {
     if (currentBatch.length === 0) currentBatch = inbox.shift() ?? [];
     const request = currentBatch.shift();
-    if (!request) return;
-    if (handledThisTurn++ === 0) setImmediate(nextTurn);
+    if (!request) break;
+    handledThisTurn++;
     if ("args" in request) void run(request);
     else if (request.operation === "cancel") running.get(request.id)?.abort(CANCELED);
   }
+  // This comes last, so that the stream sends these requests before the next turn begins.
+  if (startsTurn && handledThisTurn > 0) setImmediate(nextTurn);
 }
 
 function nextTurn(): void {
   handledThisTurn = 0;
-  withOpenDevice(handleInbox);
+  withSharedRead(handleInbox);
 }
 
 async function run({ id, operation, args }: Extract<Request, { args: unknown }>): Promise<void> {
