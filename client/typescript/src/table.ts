@@ -1,33 +1,42 @@
+/** A table is copied once it has had this many more deletions than it has entries. */
+const DELETIONS_PER_COPY = 128;
+
 /**
- * A Map for entries that come and go quickly. V8 replaces a long-lived Map's storage as entries turn over, and the discarded storage
- * keeps its values, and all that they refer to, alive until a full collection. Here it keeps only an empty box.
+ * A Map for entries that come and go quickly. V8 replaces a Map's storage as entries turn over. If the Map is long-lived, the discarded storage
+ * keeps its values, and all that they refer to, alive until a full collection. A table avoids that by moving to a new Map now and then.
  */
 export class Table<V> {
-  readonly #boxes = new Map<number, { value?: V }>();
+  #entries = new Map<number, V>();
+  #deletions = 0;
 
   get size(): number {
-    return this.#boxes.size;
+    return this.#entries.size;
   }
 
   get(id: number): V | undefined {
-    return this.#boxes.get(id)?.value;
+    return this.#entries.get(id);
   }
 
   set(id: number, value: V): void {
-    this.#boxes.set(id, { value });
+    this.#entries.set(id, value);
   }
 
   delete(id: number): void {
-    const box = this.#boxes.get(id);
-    if (box) box.value = undefined;
-    this.#boxes.delete(id);
+    this.#entries.delete(id);
+    this.#deletions++;
+    if (this.#deletions < this.#entries.size + DELETIONS_PER_COPY) return;
+    this.#entries = new Map(this.#entries);
+    this.#deletions = 0;
   }
 
   *values(): Generator<V> {
-    for (const { value } of this.#boxes.values()) yield value as V;
+    for (const [, value] of this) yield value;
   }
 
+  /** Skips the entries that are added or deleted during the iteration. */
   *[Symbol.iterator](): Generator<[number, V]> {
-    for (const [id, { value }] of this.#boxes) yield [id, value as V];
+    for (const id of [...this.#entries.keys()]) {
+      if (this.#entries.has(id)) yield [id, this.#entries.get(id) as V];
+    }
   }
 }

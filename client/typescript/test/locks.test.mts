@@ -193,6 +193,16 @@ test("close ends watches, leaders and later calls", async (t) => {
   assert.equal((await bob.get("closing")).holderCount, 0);
 });
 
+test("an update that a release overtakes names its own lock", async (t) => {
+  const client = connect(t, server.url);
+  for (const name of ["overtaken/1", "overtaken/2"]) {
+    const lock = await client.acquire(name);
+    const updates = Array.from({ length: 100 }, (_, i) => lock.setValue(String(i)));
+    await Promise.all([Promise.allSettled(updates), lock.release()]);
+    await assert.rejects(updates[99], { name: "ReleasedError", lock: name, message: `lock "${name}": it has been released` });
+  }
+});
+
 test("check reports where a released lock is used, and a release leaves other stacks alone", async (t) => {
   const limit = Error.stackTraceLimit;
   const lock = await connect(t, server.url).acquire("used late");

@@ -13,3 +13,17 @@ test("an iteration skips the entries that are deleted during it", () => {
   assert.deepEqual(seen, [[0, "a"], [2, "c"]]);
   assert.deepEqual([table.size, table.get(1), [...table.values()]], [2, undefined, ["a", "c"]]);
 });
+
+test("an iteration survives the copies that many deletions cause", () => {
+  const table = new Table<number>();
+  const ids = Array.from({ length: 3000 }, (_, i) => i);
+  for (const id of ids) table.set(id, id);
+  const seen: number[] = [];
+  for (const id of table.values()) {
+    seen.push(id);
+    if (id % 100 !== 0) table.delete(id);
+    table.delete(id + 1);
+  }
+  assert.deepEqual(seen, ids.filter((id) => id % 2 === 0));
+  assert.deepEqual([...table.values()], ids.filter((id) => id % 100 === 0));
+});

@@ -13,6 +13,9 @@ import type { HoldLimit } from "./limit.js";
 import { withReplaced } from "./replacement.js";
 import type { Loss, RecallEntry } from "./renewer.js";
 
+/** All holds share it, because errors are slow to create. The caller adds the lock's name. */
+const RELEASED = new ReleasedError("it has been released", "RELEASED");
+
 /**
  * A granted acquisition. It joins its lease at once, so that every later renewal applies to it.
  * Until publish, the caller knows nothing of it, and its deadline is not enforced.
@@ -20,7 +23,6 @@ import type { Loss, RecallEntry } from "./renewer.js";
 export class Hold implements LeasedHold {
   readonly handleId: number;
   readonly names: string[];
-  readonly subject: string;
   ended?: DistlockError;
 
   readonly #context: Context;
@@ -57,11 +59,14 @@ export class Hold implements LeasedHold {
     this.#metadata = args.fields.metadata ?? {};
     this.handleId = args.handle.id;
     this.names = args.fields.names;
-    this.subject = describeLock(name);
     lease.holds.set(token, this);
     lease.unvouched.add(this);
     if (lease.ended) this.leaseEnded(lease.ended);
     else this.update(); // a renewal may have overtaken the grant
+  }
+
+  get subject(): string {
+    return describeLock(this.#identity.name);
   }
 
   /** Whether the caller relies on the hold. */
@@ -81,7 +86,7 @@ export class Hold implements LeasedHold {
 
   /** Forgets a hold that the caller has not received. Its acquisition abandons the request. */
   discard(): void {
-    this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
+    this.#end(RELEASED);
   }
 
   /** Applies the lease's last renewal. */
@@ -145,7 +150,7 @@ export class Hold implements LeasedHold {
   /** Ends the hold, and retries the release until it is acknowledged or the lease has expired. */
   async release(toLeaseId?: number, outcome?: Outcome): Promise<void> {
     const { lease, ended } = this;
-    this.#end(new ReleasedError(`${this.subject} has been released`, "RELEASED"));
+    this.#end(RELEASED);
     const fields = lease.requestId ? this.#identity : { ...this.#identity, requestId: this.requestId };
     try {
       await this.#context.cleanup.release(fields, ended ? {} : { toLeaseId, outcome }, lease.mayExist(), lease.cluster);
