@@ -6,6 +6,7 @@ package escape
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -61,6 +62,9 @@ func escaped(s string, value bool) string {
 // JSON replaces hidden characters in valid JSON with escapes such as \u009b. They can occur only
 // inside strings, so the parsed values do not change. Newlines are preserved.
 func JSON(text []byte) []byte {
+	if !slices.ContainsFunc(text, func(b byte) bool { return b < ' ' || b > '~' }) { // much faster than decoding each character
+		return text
+	}
 	hidden := func(r rune) bool { return r != '\n' && Hidden(r) }
 	if bytes.IndexFunc(text, hidden) < 0 {
 		return text
