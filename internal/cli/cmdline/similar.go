@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,18 @@ func SimilarKey(key string, flagNames []string) string {
 	}
 	for ; typed != "" && len(typed) < 50 && names.SuggestionsMinimumDistance <= len(typed)/3; names.SuggestionsMinimumDistance++ {
 		if near := names.SuggestionsFor(typed); len(near) > 0 {
-			return near[0]
+			return slices.MinFunc(near, func(a, b string) int { return untypedLetters(a, typed) - untypedLetters(b, typed) })
 		}
 	}
 	return ""
+}
+
+// untypedLetters counts the letters of a name that occur nowhere in the typed text. A doubled or swapped letter adds none.
+func untypedLetters(name, typed string) (n int) {
+	for _, letter := range strings.ToLower(name) {
+		if !strings.ContainsRune(typed, letter) {
+			n++
+		}
+	}
+	return n
 }
