@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,7 +23,7 @@ type workload struct {
 	workers, connections int
 	sameName             bool          // acquire and release one name, instead of fresh ones
 	hold                 time.Duration // release a fresh lock after this long, instead of keeping it
-	gap                  time.Duration // the mean time between independent arrivals, which replace the workers
+	independent          bool          // requests arrive at random, and there are no workers
 }
 
 var lastName atomic.Int64
@@ -52,7 +51,7 @@ func (w workload) measure(ctx context.Context, c *cluster, follower bool, d time
 		defer s.close(ctx)
 		sessions = append(sessions, s)
 	}
-	if w.gap > 0 {
+	if w.independent {
 		return w.runArrivals(ctx, sessions, d)
 	}
 	return w.run(ctx, sessions, d)
@@ -84,16 +83,12 @@ func (w workload) run(ctx context.Context, sessions []session, d time.Duration) 
 
 // runArrivals is run for requests that do not wait for earlier ones. Every system gets the same schedule.
 func (w workload) runArrivals(ctx context.Context, sessions []session, d time.Duration) (sample, error) {
-	random := rand.New(rand.NewPCG(1, 0))
-	var schedule []time.Duration
-	for due := time.Duration(0); due < d; due += time.Duration(random.ExpFloat64() * float64(w.gap)) {
-		schedule = append(schedule, due)
-	}
+	schedule := scheduleArrivals(1, d)
 	latencies := make([]time.Duration, len(schedule))
 	group, ctx := errgroup.WithContext(ctx)
 	start := time.Now()
-	for i, due := range schedule {
-		time.Sleep(due - time.Since(start))
+	for i, request := range schedule {
+		time.Sleep(request.Due - time.Since(start))
 		group.Go(func() (err error) {
 			latencies[i], err = w.operate(ctx, sessions[i%len(sessions)], "")
 			return err

@@ -55,7 +55,7 @@ func TestArrivalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const latency = 100 * time.Millisecond
 		s := fakeSession(func(context.Context, string) error { time.Sleep(latency); return nil })
-		got, err := workload{gap: 5 * time.Millisecond}.runArrivals(t.Context(), []session{s}, 10*time.Second)
+		got, err := workload{independent: true}.runArrivals(t.Context(), []session{s}, 10*time.Second)
 		if err != nil || got.P99 != latency || got.PerSecond < 190 || got.PerSecond > 210 {
 			t.Errorf("got %+v and error %v, want about 200 a second, each taking %v", got, err, latency)
 		}

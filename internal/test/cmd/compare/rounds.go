@@ -105,10 +105,9 @@ func (o *options) rows() (list []row) {
 		w := workload{workers: n, connections: min(n, o.connections)}
 		list = append(list, row{kind: "grants", Title: "Fresh locks, " + counted(n, "worker"), workload: w})
 	}
-	const hold = 10 * time.Millisecond
 	list = append(list,
-		row{kind: "holds", Title: "Holds of 10 ms, 8 workers", workload: workload{workers: 8, connections: 8, hold: hold}},
-		row{kind: "independent", Title: "Holds of 10 ms, independent arrivals", workload: workload{connections: 8, hold: hold, gap: arrivalGap}},
+		row{kind: "holds", Title: "Holds of 10 ms, 8 workers", workload: workload{workers: 8, connections: 8, hold: arrivalHold}},
+		row{kind: "independent", Title: "Holds of 10 ms, independent arrivals", workload: workload{connections: 8, hold: arrivalHold, independent: true}},
 		row{kind: "pairs", Title: "Acquire and release, 1 worker", workload: workload{workers: 1, connections: 1, sameName: true}},
 		row{kind: "handoffs", Title: "Handoffs of one lock, 8 workers", workload: handoffs})
 	if o.members > 1 {
