@@ -148,7 +148,7 @@ export function invalid(field: string, message: string): InvalidError {
   return new InvalidError(`${field}: ${message}`, "INVALID_ARGUMENT");
 }
 
-/** Returns an error without a stack, because every release needs one, and capturing it takes a sixth of the calling thread's time. */
+/** Returns an error without a stack, because every `using` needs one, and capturing it takes a sixth of the calling thread's time. */
 export function released(subject: string): ReleasedError {
   const limit = Error.stackTraceLimit;
   Reflect.set(Error, "stackTraceLimit", 0); // an assignment would throw under --frozen-intrinsics

@@ -8,7 +8,7 @@ import { setMaxListeners } from "node:events";
 export class RefreshingController {
   readonly #refresh: () => void;
   #controller?: AbortController;
-  #aborted?: { reason: unknown };
+  #reason?: () => unknown;
 
   constructor(refresh: () => void) {
     this.#refresh = refresh;
@@ -17,14 +17,19 @@ export class RefreshingController {
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = newController(this.#refresh);
-      if (this.#aborted) this.#controller.abort(this.#aborted.reason);
+      if (this.#reason) this.#controller.abort(this.#reason());
     }
     return this.#controller.signal;
   }
 
   abort(reason: unknown): void {
-    this.#aborted ??= { reason };
-    this.#controller?.abort(reason);
+    this.abortLazily(() => reason);
+  }
+
+  /** Calls `reason` only once there is a signal. */
+  abortLazily(reason: () => unknown): void {
+    this.#reason ??= reason;
+    this.#controller?.abort(reason());
   }
 }
 

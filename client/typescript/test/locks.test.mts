@@ -203,6 +203,18 @@ test("an update that a release overtakes names its own lock", async (t) => {
   }
 });
 
+test("a released lock has one error, whether its signal is first read before or after the release", async (t) => {
+  const client = connect(t, server.url);
+  for (const readsEarly of [true, false]) {
+    const lock = await client.acquire("one error");
+    const early = readsEarly ? lock.signal : undefined;
+    await lock.release();
+    const reason: unknown = (early ?? lock.signal).reason;
+    assert.throws(() => lock.check(), { name: "ReleasedError", lock: "one error" });
+    assert.throws(() => lock.check(), (error) => error === reason);
+  }
+});
+
 test("check reports where a released lock is used, and a release leaves other stacks alone", async (t) => {
   const limit = Error.stackTraceLimit;
   const lock = await connect(t, server.url).acquire("used late");

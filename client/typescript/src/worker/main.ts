@@ -43,7 +43,7 @@ post({ type: "started", id: 0 });
 /** Anything but a reply is posted at once, because the caller may read it without its event loop. */
 function post(message: Message): void {
   outbox.push(message);
-  if (message.type !== "reply") flushOutbox();
+  if (message.type !== undefined) flushOutbox();
   else if (outbox.length === 1) process.nextTick(flushOutbox);
 }
 
@@ -77,9 +77,9 @@ async function run({ id, operation, args }: Extract<Request, { args: unknown }>)
   running.set(id, call);
   const beating = operation === "close" ? setInterval(() => Atomics.add(heartbeat, 0, 1), HEARTBEAT_INTERVAL) : undefined;
   try {
-    post({ type: "reply", id, value: await core[operation](args as never, call) });
+    post({ id, value: await core[operation](args as never, call) });
   } catch (error) {
-    post({ type: "reply", id, error: toPlain(error) });
+    post({ id, error: toPlain(error) });
   }
   clearInterval(beating);
   running.delete(id);
