@@ -124,6 +124,52 @@ func TestPauseForCallersEnds(t *testing.T) {
 	}
 }
 
+// grantTogether sends n acquisitions in one message, and waits for all replies.
+func grantTogether(p *Port, n int) {
+	b := p.Batch(n)
+	for i := range n {
+		b.Add(uint64(i+1), &AcquireRequest{Names: []string{"together"}, Mode: machine.Shared, TTL: time.Hour})
+	}
+	p.Submit(b)
+	for n > 0 {
+		<-p.Ready()
+		list, _ := p.Take(nil, nil)
+		n -= len(list)
+		p.Sent(list)
+	}
+}
+
+func TestFullBatchDoesNotPause(t *testing.T) {
+	const commit = 4 * time.Millisecond
+	for size, want := range map[int]time.Duration{maxBatch - 1: commit + commit/2, maxBatch: commit} {
+		withSlowLog(t, commit, func(t *testing.T, r *rig) {
+			newBusyPort(r)
+			began := time.Now()
+			grantTogether(r.NewPort(maxBatch, NewShare(maxBatch, maxBatch)), size)
+			if took := time.Since(began); took != want {
+				t.Errorf("%d calls took %v, want %v", size, took, want)
+			}
+		})
+	}
+}
+
+// TestPortIsReliableIfMostCallersReturn lets only some of eight callers return after every other batch.
+func TestPortIsReliableIfMostCallersReturn(t *testing.T) {
+	const commit = 4 * time.Millisecond
+	for returning, want := range map[int]time.Duration{6: commit + commit/2, 5: commit} {
+		withSlowLog(t, commit, func(t *testing.T, r *rig) {
+			p := r.NewPort(10, NewShare(10, 10))
+			for range maxCredit {
+				grantTogether(p, 8)
+				grantTogether(p, returning)
+			}
+			if took := timeGrant(r, "other"); took != want {
+				t.Errorf("if %d callers return, another's call took %v, want %v", returning, took, want)
+			}
+		})
+	}
+}
+
 // TestPauseAwaitsOnlyReliablePorts checks that a busy worker does not wait for another client's callers.
 func TestPauseAwaitsOnlyReliablePorts(t *testing.T) {
 	const commit, away = 4 * time.Millisecond, 100 * time.Microsecond
