@@ -59,19 +59,23 @@ func escaped(s string, value bool) string {
 	return out.String() + s[done:]
 }
 
+// HasHidden reports whether valid UTF-8 has a hidden character other than a newline.
+func HasHidden(text []byte) bool {
+	unusual := slices.IndexFunc(text, func(b byte) bool { return b != '\n' && (b < ' ' || b > '~') }) // much faster than decoding characters
+	return unusual >= 0 && bytes.ContainsFunc(text[unusual:], hiddenInLines)
+}
+
+func hiddenInLines(r rune) bool { return r != '\n' && Hidden(r) }
+
 // JSON replaces hidden characters in valid JSON with escapes such as \u009b. They can occur only
 // inside strings, so the parsed values do not change. Newlines are preserved.
 func JSON(text []byte) []byte {
-	if !slices.ContainsFunc(text, func(b byte) bool { return b < ' ' || b > '~' }) { // much faster than decoding each character
-		return text
-	}
-	hidden := func(r rune) bool { return r != '\n' && Hidden(r) }
-	if bytes.IndexFunc(text, hidden) < 0 {
+	if !HasHidden(text) {
 		return text
 	}
 	out := make([]byte, 0, len(text)+len(text)/8)
 	for _, r := range string(text) {
-		if !hidden(r) {
+		if !hiddenInLines(r) {
 			out = utf8.AppendRune(out, r)
 			continue
 		}

@@ -28,6 +28,16 @@ func TestText(t *testing.T) {
 	}
 }
 
+func TestHasHidden(t *testing.T) {
+	for text, want := range map[string]bool{
+		"": false, " a~\n": false, "été\n🔒": false, "a\tb": true, "a\x1f": true, "a\x7f": true, "\u200b": true, "é\nb\u202e": true,
+	} {
+		if got := HasHidden([]byte(text)); got != want {
+			t.Errorf("HasHidden(%+q) = %v, want %v", text, got, want)
+		}
+	}
+}
+
 // TestJSON checks that the output has no hidden characters and decodes to the same value.
 func TestJSON(t *testing.T) {
 	var all []rune
