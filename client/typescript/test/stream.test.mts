@@ -46,6 +46,7 @@ class Fixture {
   readonly streamer: Streamer;
   readonly advance: (milliseconds: number) => Promise<void>;
   token = "first";
+  tokenChecks = 0;
 
   constructor(t: TestContext) {
     this.advance = virtualTime(t);
@@ -58,7 +59,11 @@ class Fixture {
       pushed: record("pushed"),
     };
     const dial = (): FakeSocket => this.sockets[this.sockets.push(new FakeSocket()) - 1];
-    this.streamer = new Streamer({ token: () => this.token, dial }, new AdaptiveTimeout(new Circumstances()), events);
+    const token = (): string => {
+      this.tokenChecks++;
+      return this.token;
+    };
+    this.streamer = new Streamer({ token, dial }, new AdaptiveTimeout(new Circumstances()), events);
     this.streamer.get("");
     this.streamer.open();
   }
@@ -192,6 +197,16 @@ test("a new token or cluster needs a new stream, and the old one finishes its op
   streamer.open();
   await fixture.socket.passProbe();
   assert.deepEqual([streamer.get("a") !== undefined, streamer.get("b")], [true, undefined]);
+});
+
+test("one check of the token serves a whole turn of the event loop", async (t) => {
+  const fixture = await Fixture.ready(t);
+  fixture.tokenChecks = 0;
+  for (const turn of [1, 2]) {
+    for (let i = 0; i < 5; i++) assert.ok(fixture.streamer.get(""));
+    assert.equal(fixture.tokenChecks, turn);
+    await nextTurn();
+  }
 });
 
 test("silence fails a wait, but a renewal and the stream count if the server responds after all", async (t) => {

@@ -107,11 +107,6 @@ export class Stream {
     for (const event of ["error", "close"] as const) socket.on(event, () => this.#end(new Transient("the connection was lost")));
   }
 
-  /** Whether an operation has been queued in this turn of the event loop. */
-  get isBatching(): boolean {
-    return this.#batch !== "";
-  }
-
   /** Queues an operation. It returns undefined if the request is too large. */
   send<T>({ path, fields, timeout, signal, outlastsSilence = false }: Outgoing): Promise<Incoming<T>> | undefined {
     const json = JSON.stringify(fields);

@@ -34,6 +34,7 @@ export class Streamer {
   readonly #events: StreamEvents;
   #stream?: Stream;
   #token?: string;
+  #hasCheckedToken = false;
   /** When calls stop waiting for the stream that is opening. */
   #awaitedUntil = -Infinity;
   /** Resumes those calls. */
@@ -79,8 +80,7 @@ export class Streamer {
     const stream = this.#stream;
     if (stream?.state !== "ready") return undefined;
     const hasOtherCluster = clusterId !== "" && clusterId !== stream.clusterId;
-    const hasOldToken = !stream.isBatching && this.#token !== this.#dialer.token(); // one check of the file serves a whole batch
-    if (!hasOtherCluster && !hasOldToken) return stream;
+    if (!hasOtherCluster && !this.#hasOldToken()) return stream;
     this.#retire();
     return undefined;
   }
@@ -142,6 +142,14 @@ export class Streamer {
   /** Opens no more streams until the next call. */
   suspend(): void {
     this.#wanted = undefined;
+  }
+
+  /** Checks once in each turn of the event loop, because that is a system call, and each operation asks for the stream several times. */
+  #hasOldToken(): boolean {
+    if (this.#hasCheckedToken) return false;
+    this.#hasCheckedToken = true;
+    setImmediate(() => (this.#hasCheckedToken = false));
+    return this.#token !== this.#dialer.token();
   }
 
   #retire(): void {
