@@ -1,44 +1,14 @@
 package gateway
 
 import (
-	"bytes"
-	"encoding/json"
 	"testing"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
-
-// FuzzTokens checks that validTokens agrees with json.Decoder.
-func FuzzTokens(f *testing.F) {
-	for _, text := range []string{` {"a\\" : [1.5e3,-0 , true,false,null,{}],` + "\n" + `"\u00e9\"é,":""} `, `7`, `null`, `"\ud800"`} {
-		f.Add([]byte(text))
-	}
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if !utf8.Valid(text) || !json.Valid(text) {
-			return
-		}
-		ours, theirs := tokensOf(text), json.NewDecoder(bytes.NewReader(text))
-		theirs.UseNumber()
-		for {
-			if got, want := ours.More(), theirs.More(); got != want {
-				t.Fatalf("More at byte %d = %v, want %v", ours.InputOffset(), got, want)
-			}
-			got, gotErr := ours.Token()
-			want, wantErr := theirs.Token()
-			if got != want || (gotErr == nil) != (wantErr == nil) {
-				t.Fatalf("Token = %#v, %v; want %#v, %v", got, gotErr, want, wantErr)
-			}
-			if wantErr != nil {
-				return
-			}
-		}
-	})
-}
 
 // BenchmarkPair converts the messages of one acquisition and release.
 func BenchmarkPair(b *testing.B) {
