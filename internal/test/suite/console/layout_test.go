@@ -35,6 +35,25 @@ func TestTimelineStaysWhenWaitersArrive(t *testing.T) {
 	}
 }
 
+// TestTimelineStaysBelowGrowingQueue uses a window that is tall enough to show the timeline without scrolling.
+func TestTimelineStaysBelowGrowingQueue(t *testing.T) {
+	n := serve(t, "--data-dir", t.TempDir()).ready()
+	const top = "document.querySelector('.timeline').getBoundingClientRect().top"
+	n.hold("job", "alice")
+	n.enqueue(object{"names": []string{"job"}, "owner": "bob"})
+	p := openPage(t, n, "#/lock/job")
+	p.size(1280, 1400)
+	p.bars("^bob")
+	p.waitFor("document.querySelector('.graph svg') && (window.before = " + top + ")")
+	for range 5 {
+		n.enqueue(object{"names": []string{"job"}, "owner": "carol"})
+	}
+	p.waitForMatch(".parties section:last-child h2", `^Waiters \(first 1 of 6\)$`)
+	p.waitForMatch(".graph", "carol")
+	p.assertTrue("[...document.querySelectorAll('.timeline ~ .halves .queue li')].map(li => li.dataset.place).join() === '2,3,4,5,6'")
+	p.assertTrue("scrollY === 0 && Math.abs(" + top + " - before) <= 1")
+}
+
 func TestNothingCoversCommand(t *testing.T) {
 	p := openPlot(t)
 	p.waitFor("window.heading = document.querySelector('.profile th').getBoundingClientRect()")
