@@ -32,6 +32,10 @@ func TestTimelineStaysWhenWaitersArrive(t *testing.T) {
 		p.bars("^bob")
 		p.waitFor("document.querySelector('.graph svg') && (scrollBy(0, " + top + " - 300) ?? true)")
 		staysWith(6)
+
+		n.call("locks/close", object{"name": name, "duration": "1h", "by": "carol"}, "") // the closure is listed above the timeline
+		p.waitForText("carol")
+		p.assertTrue("Math.abs(" + top + " - before) <= 1")
 	}
 }
 
