@@ -57,6 +57,8 @@ const (
 	Healed                       // the last fault has ended
 	Leaderless                   // no leader can commit at this point
 	Noted                        // Cause is a note for the reader
+	Slowed                       // commits may be slow until Until
+	Served                       // a call of Request, which reached the leader at Sent, has ended: Wait or Forever, Cause
 )
 
 // The reasons why a hold, lease or wait ends.
@@ -68,6 +70,9 @@ const (
 	Cleanly  = "released"
 	Replaced = "replaced" // a replacing request was overtaken by a newer request
 )
+
+// Disconnected is the cause of a call that ended without a response.
+const Disconnected = "disconnected"
 
 // Event is one entry in a history.
 type Event struct {
@@ -96,6 +101,7 @@ type Event struct {
 	TTL       time.Duration
 	AtMost    time.Duration // the maximum hold time; 0 for none
 	AtLeast   time.Duration // the minimum hold time; 0 for none
+	Wait      time.Duration // a call's wait limit
 	Sent      time.Duration
 	Until     time.Duration
 	Cause     string
@@ -147,7 +153,7 @@ var kindNames = map[Kind]string{
 	Doubts: "doubts", Wrote: "wrote", Read: "read", Progressed: "progressed", SawSlots: "saw slots", Selected: "selected",
 	LeaseMade: "lease made", Touched: "touched", LeaseEnded: "lease ended", Queued: "queued", Granted: "granted",
 	Left: "left", HoldEnded: "hold ended", Reopened: "reopened", Closed: "closed", Opened: "opened",
-	Applied: "applied", Disturbed: "disturbed", Healed: "healed", Leaderless: "leaderless", Noted: "NOTE",
+	Applied: "applied", Disturbed: "disturbed", Healed: "healed", Leaderless: "leaderless", Noted: "NOTE", Slowed: "slowed", Served: "served",
 }
 
 // String shows the fields that are set.
@@ -177,6 +183,7 @@ func (e Event) String() string {
 	show("ttl", e.TTL, e.TTL != 0)
 	show("at most", e.AtMost, e.AtMost != 0)
 	show("at least", e.AtLeast, e.AtLeast != 0)
+	show("wait", e.Wait, e.Wait > 0)
 	show("sent", e.Sent, e.Sent != 0)
 	show("until", e.Until, e.Until != 0)
 	show("cause", e.Cause, e.Cause != "")
@@ -189,7 +196,7 @@ func (e Event) String() string {
 
 // Violation is a violation of an invariant.
 type Violation struct {
-	Invariant string // "I1" to "I16"
+	Invariant string // "I1" to "I17"
 	At        time.Duration
 	Msg       string
 }
@@ -217,6 +224,7 @@ var Invariants = []struct {
 	{"I14", "nothing that is closed is granted; a closure lasts its time unless it is opened or replaced", ClosuresAreKept},
 	{"I15", "no replacing request is granted after a newer conflicting one; an overtaken client learns who replaced it", NewestReplacementWins},
 	{"I16", "a grant has the first named slots of its list that are free, open and unclaimed", DevicesAreAssignedInOrder},
+	{"I17", "a waiter keeps its queue position until its wait limit; a disconnected one gains no time beyond that limit or its lease", WaitLimitsAreKept},
 }
 
 // All runs every checker.

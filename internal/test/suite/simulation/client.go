@@ -261,6 +261,8 @@ type acquisition struct {
 	atLeast time.Duration
 	unaware bool          // atMost comes from a policy, and the client ignores it in the grant
 	flaky   bool          // its connections break early, and its client may then stay away
+	polls   bool          // each retry has the whole wait limit, instead of the time that remains
+	isDead  bool          // its client died while it waited
 	first   time.Duration // when the first attempt was sent, on the client's clock
 
 	devices   []string // nil outside the pool, in which limit counts all devices
@@ -416,6 +418,9 @@ func (c *client) useExplicitLease() {
 			l.holds = append(l.holds, w.hold(g))
 			l.recordHeld()
 		}
+		if w.isDead {
+			return
+		}
 		if !l.renew() && l.ended {
 			break
 		}
@@ -470,7 +475,7 @@ func (c *client) acquire(w *acquisition) (g grantedHold, sent time.Duration, ok 
 	w.first = start
 	for {
 		wait := w.wait
-		if wait > 0 {
+		if wait > 0 && !w.polls {
 			wait = max(wait-(c.now()-start), time.Millisecond)
 		}
 		attempt := 300*time.Millisecond + time.Duration(c.rng.IntN(2500))*time.Millisecond
@@ -555,10 +560,12 @@ func (c *client) abandon(w *acquisition) {
 // serveAcquire is the server side of an acquire call. The call may renew the lease whatever
 // its outcome.
 func (c *client) serveAcquire(ctx context.Context, m *lease.Manager, w *acquisition, wait time.Duration) (grantedHold, error) {
+	endCall := c.beginCall(m, w, wait)
 	g, err := managerAPI{m}.Acquire(ctx, w.withDevices(lease.AcquireRequest{
 		Lease: w.lease, Request: w.id, LowestOpen: w.lowest, Names: w.names, Mode: w.mode, Limit: w.limit, Permits: w.permits,
 		Wait: wait, LockDelay: w.delay, TTL: w.ttl, AtMost: w.atMost, Unaware: w.unaware, AtLeast: w.atLeast, Owner: w.owner, Replace: w.replace,
 	}))
+	endCall(err)
 	c.w.record(invariants.Event{Kind: invariants.Touched, Request: w.request, Lease: uint64(g.Lease)})
 	return g, err
 }

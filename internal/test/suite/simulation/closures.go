@@ -130,7 +130,8 @@ func (c *cluster) recordClaimEnd(request uint64) {
 // stayAway plays a waiter that has lost its connection, and reports whether it returns. It does so at about the time
 // when the leader abandons a grant that it has missed.
 func (c *client) stayAway(w *acquisition) bool {
-	if w.lease == 0 && c.rng.IntN(4) == 0 {
+	if c.rng.IntN(4) == 0 {
+		w.isDead = true
 		c.record(invariants.Event{Kind: invariants.Gone})
 		c.who += 100
 		return false

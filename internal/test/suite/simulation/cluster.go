@@ -541,6 +541,7 @@ func (c *cluster) fault(kind, which int, lasts time.Duration, coin bool) bool {
 		return false
 	case 11: // slow disk
 		n.slow = true
+		c.w.record(invariants.Event{Kind: invariants.Slowed, Who: n.id, Until: c.w.time() + lasts + slowDisk})
 		later(func() { n.slow = false })
 		return false
 	case 12: // leadership handover, which may fail

@@ -94,6 +94,9 @@ func Run(seed uint64, size Size) *World {
 	if seed%4 == 1 {
 		w.startBusyWorkers()
 	}
+	if seed%4 == 2 {
+		w.startCrashingWaiters()
+	}
 	synctest.Wait()
 	if !w.faultFree {
 		w.cluster.scheduleFaults(r)
