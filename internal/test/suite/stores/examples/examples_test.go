@@ -58,11 +58,12 @@ func TestServiceRejectsStalledUpload(t *testing.T) {
 			service := srv.start(fmt.Sprintf("%s -listen 127.0.0.1:0 -database '%s'", command(t, "examples/service"), database(t)))
 			address := service.await(`listening on http://(\S+)`)[1]
 
-			// Each of the README's sleeps becomes a read from a FIFO, which ends when the test writes to it.
+			// Each upload reads from a FIFO, and so continues when the test writes to it.
+			// The second keeps the README's sleep, which makes its wait outlast the first one's hold.
 			dir := t.TempDir()
 			second, late := filepath.Join(dir, "second"), filepath.Join(dir, "late")
 			srv.start("mkfifo " + second + " " + late).exits(0)
-			script := strings.NewReplacer("localhost:8080", address, "sleep 10;", "cat "+late+";", "sleep 1;", "cat "+second+";")
+			script := strings.NewReplacer("localhost:8080", address, "sleep 10;", "cat "+late+";", "sleep 1;", "cat "+second+"; sleep 1;")
 			uploads := srv.start(script.Replace(command(t, "curl")))
 			service.await("replacing catalogs/fruit")
 			check(t, os.WriteFile(second, nil, 0))
