@@ -34,7 +34,8 @@ func (d *driver) occupy(r *request, slot string) (vacate func()) {
 	return func() { d.occupants.CompareAndDelete(key, r) }
 }
 
-// reportLostHolds reports every hold that the server had to end. Otherwise a TTL or a maximum hold time would hide a leak.
+// reportLostHolds reports every hold of a live instance that the server had to end.
+// Otherwise a TTL or a maximum hold time would hide a leak.
 func (d *driver) reportLostHolds() {
 	for event, err := range d.locks.Watch(d.t.Context(), "", 0) {
 		switch {
@@ -43,6 +44,7 @@ func (d *driver) reportLostHolds() {
 		case err != nil:
 			d.t.Errorf("the watch failed: %v", err)
 		case event.Kind != client.EventEnded:
+		case d.wasKilled(event.Owner):
 		case event.Cause != client.CauseReleased && event.Cause != client.CauseRevoked: // a client may revoke its own lease
 			d.t.Errorf("the hold of %s ended as %s, want a release", event.Name, event.Cause)
 		}

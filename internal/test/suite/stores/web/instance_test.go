@@ -62,6 +62,11 @@ func (d *driver) awaitReady(in *instance) {
 
 func (in *instance) longLock() string { return "long/" + strconv.Itoa(in.cmd.Process.Pid) }
 
+// isOwner reports whether owner is this instance's default label, HOST:PID.
+func (in *instance) isOwner(owner string) bool {
+	return strings.HasSuffix(owner, ":"+strconv.Itoa(in.cmd.Process.Pid))
+}
+
 func (in *instance) address() string { return "127.0.0.1:" + in.port }
 
 func (in *instance) isListening() bool {

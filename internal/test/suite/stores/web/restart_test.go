@@ -16,7 +16,8 @@ import (
 func (d *driver) restartUnderTraffic() {
 	old, other := d.instances[0], d.instances[1]
 	d.checkLongHold(old)
-	restarted, steady := d.startTraffic(old), d.startTraffic(other)
+	restarted := d.startTraffic(old, d.routes("traffic"))
+	steady := d.startTraffic(other, d.routes("traffic"))
 	defer restarted.stop()
 	defer steady.stop()
 	d.awaitSuccesses(restarted)
@@ -53,14 +54,15 @@ type traffic struct {
 	stop      func()
 }
 
-func (d *driver) startTraffic(in *instance) *traffic {
+// startTraffic starts one caller for each route.
+func (d *driver) startTraffic(in *instance, routes []route) *traffic {
 	ctx, cancel := context.WithCancel(d.t.Context())
 	var callers sync.WaitGroup
 	flow := &traffic{stop: func() {
 		cancel()
 		callers.Wait()
 	}}
-	for _, route := range d.routes("traffic") {
+	for _, route := range routes {
 		callers.Go(func() {
 			for ctx.Err() == nil {
 				r := route.send(in)

@@ -171,10 +171,14 @@ type route struct {
 func (d *driver) routes(name string) []route {
 	allSlots := []client.AcquireOption{client.Limit(slotCount), client.Permits(slotCount)}
 	return []route{
-		{lock: "accounts/" + name, send: func(in *instance) *request { return d.deposit(in, name) }},
+		d.depositRoute(name),
 		{lock: "jobs/" + name, send: func(in *instance) *request { return d.job(in, name).finish() }},
 		{lock: "slots", options: allSlots, send: func(in *instance) *request { return d.slot(in).finish() }},
 	}
+}
+
+func (d *driver) depositRoute(name string) route {
+	return route{lock: "accounts/" + name, send: func(in *instance) *request { return d.deposit(in, name) }}
 }
 
 func (d *driver) hold(r route) (release func()) {
