@@ -1,18 +1,11 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/rpc"
-	"os"
-	"os/exec"
 	"syscall"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // workerConfig is the value of -crowd-worker.
@@ -24,7 +17,7 @@ type workerConfig struct {
 	JoinRate  float64 // holders per second
 }
 
-// serveCrowd runs a worker process. It serves the methods of crowd on its standard input, which is a socket.
+// serveCrowd runs a worker process with a part of the crowd. One process could not open enough files for a large crowd.
 func serveCrowd(o *options) error {
 	var config workerConfig
 	if err := json.Unmarshal([]byte(o.crowdWorker), &config); err != nil {
@@ -37,43 +30,8 @@ func serveCrowd(o *options) error {
 	c := &crowd{workerConfig: config}
 	t.dialOptions = c.counter.dialOptions()
 	c.system = o.crowdSystems()[config.System].withTransport(t)
-	if err := rpc.RegisterName("crowd", c); err != nil {
-		return err
-	}
-	rpc.ServeConn(os.Stdin)
-	return nil
+	return serveParent(c)
 }
-
-// worker is a process that runs a part of the crowd. One process could not open enough files for a large crowd.
-type worker struct {
-	*process
-	client *rpc.Client
-}
-
-func startWorker(config workerConfig) (worker, error) {
-	text, err := json.Marshal(config)
-	if err != nil {
-		return worker{}, err
-	}
-	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return worker{}, err
-	}
-	ours, theirs := os.NewFile(uintptr(pair[0]), "worker"), os.NewFile(uintptr(pair[1]), "parent")
-	defer theirs.Close()
-	p, err := startProcessWith(func(cmd *exec.Cmd) error {
-		cmd.Stdin = theirs
-		return cmd.Start()
-	}, append([]string{"/proc/self/exe", "-crowd-worker", string(text)}, os.Args[1:]...))
-	if err != nil {
-		ours.Close()
-		return worker{}, err
-	}
-	return worker{p, rpc.NewClient(ours)}, nil
-}
-
-// workers is the whole crowd.
-type workers []worker
 
 // startWorkers starts enough processes for the given number of holders. The caller must call stop even if it fails.
 func startWorkers(config workerConfig, holders int) (list workers, err error) {
@@ -85,20 +43,13 @@ func startWorkers(config workerConfig, holders int) (list workers, err error) {
 	n := (holders + perWorker - 1) / perWorker
 	config.JoinRate = joinsPerSecond / float64(n)
 	for range n {
-		w, err := startWorker(config)
+		w, err := startWorker("-crowd-worker", config)
 		if err != nil {
 			return list, err
 		}
 		list = append(list, w)
 	}
 	return list, nil
-}
-
-func (ws workers) stop() {
-	for _, w := range ws {
-		w.kill()
-		w.client.Close()
-	}
 }
 
 // cpu returns the CPU time that the workers and this process have used.
@@ -108,24 +59,6 @@ func (ws workers) cpu() time.Duration {
 		total += w.cpu()
 	}
 	return total
-}
-
-// callAll calls a method of crowd in all workers at once, and returns their replies.
-func callAll[R any](ctx context.Context, ws workers, method string, arg any) ([]R, error) {
-	replies := make([]R, len(ws))
-	var group errgroup.Group
-	for i, w := range ws {
-		group.Go(func() error {
-			defer context.AfterFunc(ctx, w.kill)()
-			err := w.client.Call("crowd."+method, arg, &replies[i])
-			if _, replied := errors.AsType[rpc.ServerError](err); err == nil || replied {
-				return err
-			}
-			w.kill()
-			return cmp.Or(ctx.Err(), fmt.Errorf("crowd worker: %w: %w", err, w.exitError()))
-		})
-	}
-	return replies, group.Wait()
 }
 
 // fill adds holders until there are at least the given number.

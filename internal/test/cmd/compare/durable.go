@@ -53,9 +53,7 @@ func (s *durableServers) start(ctx context.Context, b build, syncDelay time.Dura
 		return err
 	}
 	s.redis = loopback(ports[4])
-	commands := [][]string{
-		{"redis-server", "--bind", "127.0.0.1", "--port", fmt.Sprint(ports[4]), "--dir", s.dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"},
-	}
+	commands := [][]string{durableRedisCommand(s.dir, "--port", fmt.Sprint(ports[4]))}
 	for i, d := range []*durableDistlock{&s.plain, &s.secure} {
 		self := member{id: 1, dir: filepath.Join(s.dir, fmt.Sprint(i)), clientPort: ports[2*i]}
 		d.grpc, d.http = loopback(self.clientPort), loopback(ports[2*i+1])
@@ -75,6 +73,11 @@ func (s *durableServers) start(ctx context.Context, b build, syncDelay time.Dura
 		}
 	}
 	return nil
+}
+
+// durableRedisCommand returns the command line of a Redis server that syncs every write.
+func durableRedisCommand(dir string, flags ...string) []string {
+	return append([]string{"redis-server", "--bind", "127.0.0.1", "--dir", dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}, flags...)
 }
 
 func (s *durableServers) startProcess(args []string) (*process, error) {

@@ -162,6 +162,11 @@ func (s etcdSession) close(context.Context) {
 	s.Client().Close()
 }
 
+// etcdWithoutLogin has TLS for clients and members, but no authentication. Under contention, Mutex.Lock can fail with "invalid auth token".
+type etcdWithoutLogin struct{ etcd }
+
+func (etcdWithoutLogin) setUp(context.Context, []string) error { return nil }
+
 // etcdTransaction is etcd's fastest lock: one transaction that creates a key unless it exists. It cannot wait for a busy lock.
 type etcdTransaction struct{ etcd }
 

@@ -5,6 +5,7 @@
 //	make compare
 //	compare -only cluster -systems distlock -distlock old=./old -distlock 'new=./new --history-mib 0'
 //	compare -only faults -faults A,H -systems distlock,etcd -distlock ./distlock
+//	compare -only crash -setups limits,etcd -rounds 1 -distlock ./distlock
 //	compare -only crowd -holders 5000 -tls=false -rounds 1 -crowd-fault freeze -distlock ./distlock
 //	compare -only survival -rows cut,late -kinds Java,run -ttls 5s -clients HEAD~1 -distlock ./distlock
 //
@@ -44,6 +45,9 @@
 // The fault comparison starts a new cluster for each fault in faults.go and each system. Fifty clients hold one
 // lock each, and five more request a free lock every 20 ms in turn. All of them know every member, and have their
 // library's default settings, except for limitHandshake. docs/dev/benchmarks.md defines the figures.
+//
+// The crash comparison runs a service of three instances on eight busy locks, once for each setup in crashes.go, and kills or
+// freezes one instance. Syncs are not delayed. docs/dev/benchmarks.md describes the method.
 //
 // The crowd comparison gives thousands of holders their own clients, and repeats one fault under the same grant
 // load. Syncs are not delayed. Lost holders are replaced before the next round. The holders run in worker
@@ -91,6 +95,10 @@ type options struct {
 
 	faults []string // IDs, for the fault comparison
 
+	// For the crash comparison.
+	setups        []string // IDs
+	crashInstance string   // an instanceConfig in JSON, if this process is an instance
+
 	// For the crowd comparison.
 	holders     int
 	ttl         time.Duration
@@ -132,12 +140,13 @@ func parseFlags() *options {
 		measurements: []string{"grants", "holds", "independent", "pairs", "handoffs", "failover"},
 		workers:      []int{1, 8, 64},
 		faults:       faultIDs(),
+		setups:       lockSetupIDs(),
 		tlsModes:     []bool{false, true},
 		scenarios:    scenarioIDs(),
 		kinds:        holderKinds,
 		ttls:         survivalTTLs,
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, plaintext, single, languages, arrivals, faults, survival, crowd or capacity")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, plaintext, single, languages, arrivals, faults, crash, survival, crowd or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
@@ -160,6 +169,8 @@ func parseFlags() *options {
 	flag.BoolFunc("tls", "measure the crowd only with TLS, or with -tls=false only in plaintext (default both)", o.setTLS)
 	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling, rushed or restart")
 	flag.StringVar(&o.crowdWorker, "crowd-worker", "", "internal: run a part of the crowd with this `configuration`")
+	subsetFlag("setups", &o.setups)
+	flag.StringVar(&o.crashInstance, "crash-instance", "", "internal: run an instance of the crash comparison with this `configuration`")
 	subsetFlag("rows", &o.scenarios)
 	subsetFlag("kinds", &o.kinds)
 	flag.Func("ttls", "`list` of TTLs for the survival comparison (default 3s,5s,10s)", o.setTTLs)
@@ -232,8 +243,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "plaintext", "single", "languages", "arrivals", "faults", "survival", "crowd", "capacity"}, o.only):
-		return errors.New("-only must be cluster, plaintext, single, languages, arrivals, faults, survival, crowd or capacity")
+	case !slices.Contains([]string{"", "cluster", "plaintext", "single", "languages", "arrivals", "faults", "crash", "survival", "crowd", "capacity"}, o.only):
+		return errors.New("-only must be cluster, plaintext, single, languages, arrivals, faults, crash, survival, crowd or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -270,6 +281,9 @@ func compare(ctx context.Context, o *options) error {
 	if o.crowdWorker != "" {
 		return serveCrowd(o)
 	}
+	if o.crashInstance != "" {
+		return serveInstance(o)
+	}
 	selected := func(name string) bool { return o.only == "" || o.only == name }
 	if selected("single") && !o.drawOnly { // fail before the cluster comparison, which takes minutes
 		if err := checkSingle(o); err != nil {
@@ -289,6 +303,7 @@ func compare(ctx context.Context, o *options) error {
 		{"languages", func() error { return produce(ctx, o, "languages", measureLanguages) }},
 		{"arrivals", func() error { return produce(ctx, o, "arrivals", measureArrivals) }},
 		{"faults", func() error { return produce(ctx, o, "faults", measureFaults) }},
+		{"crash", func() error { return produce(ctx, o, "crash", measureCrashes) }},
 		{"survival", func() error { return produceSurvival(ctx, o) }},
 		{"crowd", func() error { return produce(ctx, o, "crowd", measureCrowds) }},
 	} {
