@@ -207,6 +207,14 @@ def test_outcome(client: distlock.Client) -> None:
     assert [entry.outcome for entry in client.history("outcome").entries] == want
 
 
+def test_lost_block_is_a_failure(client: distlock.Client) -> None:
+    """The client gives the lock up while the server still has it."""
+    with pytest.raises(distlock.LostError), client.lock("lost outcome") as lock:
+        lock._state.settle(0, distlock.LostError("the lock", "overdue"))
+    client.lock("lost outcome").acquire().release()  # waits for the release in the background
+    assert [entry.outcome for entry in client.history("lost outcome").entries] == [distlock.Outcome(False, "lost: overdue"), None]
+
+
 def test_exit_is_an_outcome_unless_a_signal_handler_calls_it(client: distlock.Client) -> None:
     """The conformance suite has the endings that all languages share."""
     before = signal.signal(signal.SIGUSR1, lambda *_: sys.exit(0))

@@ -101,6 +101,64 @@ async def test_lost_hold_without_a_lock_delay_is_released_at_once(net: Network, 
     assert server.ended == ["Release lost"]
 
 
+@pytest.mark.parametrize("is_explicit", (False, True))
+@pytest.mark.parametrize("way", ("canceled", "swallowed", "checked", "released", "finished"))
+@virtual
+async def test_lost_block_reports_a_failure(net: Network, way: str, is_explicit: bool) -> None:
+    server, _, source = await start(net, is_explicit)
+    with pytest.raises(distlock.LostError):
+        async with source.lock("job", ttl=TTL, at_most=2).cancelling(way in ("canceled", "swallowed")) as lock:
+            lock.set_outcome(True, "too early")
+            with contextlib.suppress(asyncio.CancelledError if way == "swallowed" else ()):
+                await asyncio.sleep(TTL if way == "finished" else 2)
+            if way == "checked":
+                lock.check()
+            if way == "released":
+                await lock.release()
+    await asyncio.sleep(0.1)
+    assert {(outcome.succeeded, outcome.detail) for outcome in server.outcomes} == {(False, "lost: overdue")}
+
+
+@virtual
+async def test_block_that_an_outage_has_stopped_reports_a_failure(net: Network) -> None:
+    server, client, _ = await start(net, is_explicit=False)
+    server.renewal_delay = DELAY
+    with pytest.raises(distlock.LostError):
+        async with client.lock("job", ttl=TTL):
+            await asyncio.sleep(DELAY)
+    await asyncio.sleep(0.1)
+    assert server.outcomes == [pb.Outcome(detail="lost: unreachable")]
+
+
+@pytest.mark.parametrize("scope", ("acquire", "elect"))
+@virtual
+async def test_lost_hold_without_a_block_reports_nothing(net: Network, scope: str) -> None:
+    server, client, _ = await start(net, is_explicit=False)
+
+    async def work(lock: Any) -> None:
+        if not server.outcomes and net.time() < 1:  # not in a leader's second term
+            lock.set_outcome(True)
+            await asyncio.sleep(2)
+
+    if scope == "elect":
+        await client.elect("job", "", work, ttl=TTL, at_most=2)
+    else:
+        lock = await client.lock("job", ttl=TTL, at_most=2).acquire()
+        await work(lock)
+        with pytest.raises(distlock.LostError):
+            await lock.release()
+    await asyncio.sleep(0.1)
+    assert server.outcomes[0] == pb.Outcome()
+
+
+@virtual
+async def test_deadline_that_passes_after_the_work_is_no_failure(net: Network) -> None:
+    server, client, _ = await start(net, is_explicit=False)
+    async with client.lock("job", ttl=TTL, at_most=2):
+        net.call_soon(suspend, net, 2)  # before the background thread sends the release
+    assert server.outcomes == [pb.Outcome()]
+
+
 @pytest.mark.parametrize("is_noticed", (False, True))
 @pytest.mark.parametrize("ending", ("revoke", "close"))
 @virtual
