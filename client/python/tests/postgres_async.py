@@ -15,7 +15,7 @@ from typing import Any
 import asyncpg
 import psycopg
 import pytest
-from postgres_fixtures import DSN, Database, Pass, database  # noqa: F401
+from postgres_fixtures import DSN, Database, Pass, database, lose  # noqa: F401
 
 import distlock
 
@@ -215,6 +215,43 @@ async def test_lost_lock_cancels_the_write(case: Case) -> None:
                 await connection.execute("SELECT pg_sleep(600)")
     await case.write(connection, lock.token + 1)
     assert case.database.tokens() == [lock.token + 1]
+
+
+@each_driver
+async def test_known_loss_prevents_the_commit(case: Case) -> None:
+    connection = await case.connect()
+    async with distlock.AsyncClient.from_env() as client:
+        lock = await client.lock("job").acquire()
+        with pytest.raises(distlock.LostError):
+            async with case.guard.write(connection, lock, "job"):
+                await connection.execute(case.database.insert(1))
+                lose(lock)
+    await case.write(connection, lock.token + 1)
+    assert case.database.tokens() == [lock.token + 1]
+
+
+@each_driver
+async def test_confirm_raises_after_a_known_loss(case: Case) -> None:
+    connection = await case.connect()
+    async with distlock.AsyncClient.from_env() as client:
+        lock = await client.lock("job").acquire()
+        async with connection.transaction():
+            admission = await case.guard.admit(connection, lock, "job")
+            await admission.confirm()
+            lose(lock)
+            with pytest.raises(distlock.LostError):
+                await admission.confirm()
+
+
+@each_driver
+async def test_release_does_not_prevent_the_commit(case: Case) -> None:
+    connection = await case.connect()
+    async with distlock.AsyncClient.from_env() as client:
+        lock = await client.lock("job").acquire()
+        async with case.guard.write(connection, lock, "job"):
+            await connection.execute(case.database.insert(1))
+            await lock.release()
+    assert case.database.tokens() == [1]
 
 
 @each_driver

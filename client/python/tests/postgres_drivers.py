@@ -20,7 +20,7 @@ import pytest
 import sqlalchemy
 from django.conf import settings
 from django.db import connections, transaction
-from postgres_fixtures import DSN, Database, Pass, database  # noqa: F401
+from postgres_fixtures import DSN, Database, Pass, database, lose  # noqa: F401
 
 import distlock
 
@@ -67,6 +67,38 @@ def admit(guard: Any, connection: Any, statement: str) -> None:
     admission = guard.admit(cursor, Pass(7), "job")
     cursor.execute(statement)
     admission.confirm()
+
+
+@drivers
+def test_known_loss_prevents_the_commit(unprotected: Database, driver: str) -> None:
+    with distlock.Client.from_env() as client, contextlib.closing(engine(driver).raw_connection()) as connection:
+        lock = client.lock("job").acquire()
+        with pytest.raises(distlock.LostError), unprotected.guard.write(connection, lock, "job") as cursor:
+            cursor.execute(unprotected.insert(1))
+            lose(lock)
+        connection.commit()
+    assert unprotected.tokens() == []
+
+
+@drivers
+def test_confirm_raises_after_a_known_loss(unprotected: Database, driver: str) -> None:
+    with distlock.Client.from_env() as client, contextlib.closing(engine(driver).raw_connection()) as connection:
+        lock = client.lock("job").acquire()
+        admission = unprotected.guard.admit(connection.cursor(), lock, "job")
+        admission.confirm()
+        lose(lock)
+        with pytest.raises(distlock.LostError):
+            admission.confirm()
+
+
+@drivers
+def test_release_does_not_prevent_the_commit(unprotected: Database, driver: str) -> None:
+    with distlock.Client.from_env() as client, contextlib.closing(engine(driver).raw_connection()) as connection:
+        lock = client.lock("job").acquire()
+        with unprotected.guard.write(connection, lock, "job") as cursor:
+            cursor.execute(unprotected.insert(1))
+            lock.release()
+    assert unprotected.tokens() == [1]
 
 
 @drivers

@@ -26,6 +26,13 @@ class Pass(NamedTuple):
         return self.token, self.token
 
 
+def lose(lock: Any) -> None:
+    """Breaks a lock, and lets its client find out at once."""
+    with distlock.Client.from_env() as other:
+        other.force_release(lock.name)
+    lock._state.settle(0, distlock.LostError(lock.name, "force-released"))
+
+
 class Database:
     """A new schema with the functions, and a table that the lock "job" protects."""
 
