@@ -48,6 +48,21 @@ test("a release that was called in time is clean, although the worker has given 
   assert.deepEqual([await causeOf("in time/job"), await causeOf("in time/lost")], ["released", "revoked"]);
 });
 
+test("a job reports a loss that only the calling thread has noticed", async (t) => {
+  await assert.rejects(connect(t, server.url).using("unnoticed job", { ttl: "1m" }, suspend), LostError);
+  assert.deepEqual((await event(other, "unnoticed job", "ended", revision)).outcome, { succeeded: false, detail: "lost: unreachable" });
+});
+
+test("a lease's release does not record a lost job that is still running as released", async (t) => {
+  const lease = await connect(t, server.url).lease({ ttl: "1h" });
+  const job = lease.using("running job", { atMost: "1m" }, async () => {
+    suspend();
+    await lease.release();
+  });
+  await assert.rejects(job, { cause: "overdue" });
+  assert.equal(await causeOf("running job"), "revoked");
+});
+
 test("a lease's release that was called in time succeeds, although the worker has given the lease up by then", async (t) => {
   const lease = await connect(t, server.url).lease({ ttl: "1m" });
   const lock = await lease.acquire("lease in time", { lockDelay });

@@ -3,9 +3,10 @@
 
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
-import { type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
+import { type Distlock, type Lock, LostError, type PassHolder, type PostgresClient, PostgresGuard, type PostgresJsClient } from "@distlock/client";
 import pg from "pg";
 import postgres from "postgres";
+import { aborted, connect as connectLocks, serve } from "./helpers.mjs";
 
 interface Connection {
   client: PostgresClient | PostgresJsClient;
@@ -16,6 +17,8 @@ const [url, pgSchema, postgresJsSchema] = process.argv.slice(2);
 const sql = postgres(url, { prepare: false, max: 20, onnotice: () => undefined });
 const clients: pg.Client[] = [];
 after(() => Promise.all([sql.end({ timeout: 0 }), ...clients.map((client) => client.end())]));
+
+const lockServer = await serve({ after });
 
 const holder = (token: number): PassHolder => ({ pass: () => ({ token, floor: token }) });
 const unreachable = (): never => assert.fail("the work ran");
@@ -146,9 +149,56 @@ function testDriver(schema: string, connect: () => Promise<Connection>): void {
   });
 }
 
+async function breakLock(locks: Distlock, lock: Lock): Promise<void> {
+  await locks.forceRelease(lock.names[0]);
+  await aborted(lock.signal);
+}
+
+/** What can happen to a lock during a write, and whether the write must then roll back. */
+const INCIDENTS: Record<string, { isLoss: boolean; cause(locks: Distlock, lock: Lock): Promise<unknown> }> = {
+  "a break": { isLoss: true, cause: breakLock },
+  "a release": { isLoss: false, cause: (_locks, lock) => lock.release() },
+  "a close": { isLoss: false, cause: (locks) => locks.close() },
+  "a recall": { isLoss: false, cause: (locks, lock) => Promise.all([locks.recall(lock.names[0], { within: "1h" }), aborted(lock.recalled)]) },
+};
+
+function testLoss(schema: string, connect: () => Promise<Connection>): void {
+  const guard = new PostgresGuard(`${schema}.distlock_fence`);
+
+  for (const [incident, { isLoss, cause }] of Object.entries(INCIDENTS)) {
+    test(`a write ${isLoss ? "rolls back" : "commits"} after ${incident}`, async (t) => {
+      const { client, run } = await connect();
+      await run(`CREATE TABLE ${schema}.payments ()`);
+      t.after(() => run(`DROP TABLE ${schema}.payments`));
+      const locks = connectLocks(t, lockServer.url);
+      const name = `${schema}/${incident}`;
+      const lock = await locks.acquire(name);
+      const write = guard.write(client, lock, name, async () => {
+        await run(`INSERT INTO ${schema}.payments DEFAULT VALUES`);
+        await cause(locks, lock);
+      });
+      await (isLoss ? assert.rejects(write, LostError) : write);
+      assert.equal((await run(`SELECT 1 FROM ${schema}.payments`)).length, isLoss ? 0 : 1);
+    });
+  }
+
+  test("confirm throws after a loss in the caller's own transaction", async (t) => {
+    const { client, run } = await connect();
+    t.after(() => run("ROLLBACK"));
+    const name = `${schema}/own transaction`;
+    const locks = connectLocks(t, lockServer.url);
+    const lock = await locks.acquire(name);
+    await run("BEGIN");
+    const admission = await guard.admit(client, lock, name);
+    await breakLock(locks, lock);
+    await assert.rejects(admission.confirm(), { name: "LostError", cause: "force-released" });
+  });
+}
+
 describe("pg", { timeout: 120_000 }, () => {
   testDriver(pgSchema, connectPg);
   testOverlap(pgSchema, connectPg);
+  testLoss(pgSchema, connectPg);
 
   test("a write refuses any open transaction, even if its BEGIN is still queued", async (t) => {
     const { client, run } = await connectPg();
@@ -222,6 +272,7 @@ describe("a wrapper around pg", { timeout: 120_000 }, () => {
 describe("postgres.js", { timeout: 120_000 }, () => {
   testDriver(postgresJsSchema, connectPostgresJs);
   testOverlap(postgresJsSchema, connectPostgresJs);
+  testLoss(postgresJsSchema, connectPostgresJs);
 
   test("a write ends a transaction that has only read or called nextval", async () => {
     const { client, run } = await connectPostgresJs();

@@ -1,4 +1,4 @@
-import { InvalidError } from "../errors.js";
+import { InvalidError, LostError } from "../errors.js";
 
 /** The credentials that a write presents to a guard. */
 export interface Pass {
@@ -21,4 +21,9 @@ export function validPass(holder: PassHolder, resource: string): Pass {
     throw new InvalidError(`invalid pass for ${JSON.stringify(resource)}: no grant can have token ${token} and floor ${floor}`, "INVALID_PASS");
   }
   return { token, floor };
+}
+
+/** Throws if the holder is a Lock that is known to be lost. Unlike check, it accepts one that was released, or whose client has closed. */
+export function refuseIfLost(holder: PassHolder): void {
+  if ("loss" in holder && holder.loss instanceof LostError) throw holder.loss;
 }
