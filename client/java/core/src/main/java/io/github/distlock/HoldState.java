@@ -27,6 +27,8 @@ final class HoldState {
     @Nullable LossInterrupt interrupt;
     /** The fields of the outcome that the release will report. */
     @Nullable Map<String, Object> outcome;
+    /** Whether the holder has the client record its work's outcome, so that a later success clears a failure. */
+    boolean isJob;
     @Nullable Thread acquirer;
 
     private final Session session;
@@ -80,6 +82,11 @@ final class HoldState {
 
     boolean hasLockDelay() {
         return lockDelay > 0;
+    }
+
+    /** Reports whether a loss has stopped a job. The client stops before the server does, which must not record a plain release. */
+    boolean isLostJob() {
+        return isJob && ended instanceof LockLostException loss && !loss.lossCause().equals(LockLostException.CLOSED);
     }
 
     /** Returns when the client stops relying on the hold, unless a renewal succeeds. */
@@ -191,6 +198,8 @@ final class HoldState {
         }
         if (expiredByCaller) {
             fields.put("outcome", Map.of("succeeded", false, "detail", TimeoutException.class.getName()));
+        } else if (isLostJob() && ended instanceof LockLostException loss) {
+            fields.put("outcome", Map.of("succeeded", false, "detail", "lost: " + loss.lossCause()));
         } else if (outcome != null && !(ended instanceof LockLostException)) {
             fields.put("outcome", outcome);
         }

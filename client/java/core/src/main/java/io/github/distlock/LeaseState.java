@@ -165,7 +165,7 @@ final class LeaseState implements Renewer.Listener {
      */
     List<CompletableFuture<?>> close(DistlockException why) {
         holds.forEach(HoldState::spareClosingThread);
-        holds.stream().filter(HoldState::hasLockDelay).toList().forEach(HoldState::refresh); // a deadline may have passed unnoticed
+        holds.stream().filter(hold -> hold.hasLockDelay() || hold.isJob).toList().forEach(HoldState::refresh); // a deadline may have passed unnoticed
         if (ended != null) {
             return implicit ? List.of() : List.of(revoke());
         }
@@ -188,8 +188,10 @@ final class LeaseState implements Renewer.Listener {
         if (interruptsWork) {
             return List.of(revoke());
         }
-        if (givenUp.stream().anyMatch(HoldState::hasLockDelay)) {
+        // Abandoning the lease would skip a lost hold's lock-delay, and record a lost job as released.
+        if (givenUp.stream().anyMatch(hold -> hold.hasLockDelay() || hold.isLostJob())) {
             List<CompletableFuture<?>> deliveries = new ArrayList<>(release(ending));
+            deliveries.addAll(release(givenUp.stream().filter(hold -> hold.isLostJob() && !hold.hasLockDelay()).toList()));
             deliveries.add(revoke());
             return List.copyOf(deliveries);
         }
