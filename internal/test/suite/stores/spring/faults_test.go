@@ -152,13 +152,14 @@ func (d *deployment) requireComplete(fault string, r task) {
 	d.t.Logf("%s: token %d saved all %d pages", fault, r.token, pages)
 }
 
-// requireStopped checks that a run which lost its lock was interrupted, or rejected by the guard. logged is the length of its log before the fault.
+// requireStopped checks that a run which lost its lock was interrupted, noticed the loss, or was rejected by the guard.
+// logged is the length of its log before the fault.
 func (d *deployment) requireStopped(fault string, r task, logged int) {
-	outcome := regexp.MustCompile(fmt.Sprintf(`InterruptedException|token %d (is stale.*|saved page %d)`, r.token, pages))
+	outcome := regexp.MustCompile(fmt.Sprintf(`InterruptedException|taken over: .* lost: .*|token %d (is stale.*|saved page %d)`, r.token, pages))
 	process.Await(d.t, "the end of the run", func() bool { return outcome.MatchString(r.on.log()[logged:]) })
 	line := outcome.FindString(r.on.log()[logged:])
 	if strings.Contains(line, "saved page") {
-		d.t.Fatalf("%s: the run ended with %q, want an interrupt or a rejected write", fault, line)
+		d.t.Fatalf("%s: the run ended with %q, want an interrupt, a loss or a rejected write", fault, line)
 	}
 	d.t.Logf("%s: stopped after page %d: %s", fault, d.saved(r), line)
 }

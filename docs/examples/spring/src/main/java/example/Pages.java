@@ -1,7 +1,7 @@
 package example;
 
+import io.github.distlock.Hold;
 import io.github.distlock.JdbcGuard;
-import io.github.distlock.Pass;
 import java.sql.Connection;
 import java.util.List;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -24,11 +24,12 @@ public class Pages {
     }
 
     @Transactional
-    public void save(Pass pass, int page) {
+    public void save(Hold hold, int page) {
         jdbc.execute((Connection connection) -> {
-            JdbcGuard.Admission admission = guard.admit(connection, List.of(pass));
-            jdbc.update("INSERT INTO report_pages (token, page) VALUES (?, ?)", pass.token(), page);
+            JdbcGuard.Admission admission = guard.admit(connection, List.of(hold.pass()));
+            jdbc.update("INSERT INTO report_pages (token, page) VALUES (?, ?)", hold.token(), page);
             admission.confirm();
+            hold.check(); // last, so that a known loss rolls the page back
             return null;
         });
     }

@@ -1,7 +1,7 @@
 package example;
 
 import io.github.distlock.Hold;
-import io.github.distlock.Pass;
+import io.github.distlock.LockLostException;
 import io.github.distlock.StalePassException;
 import io.github.distlock.shedlock.DistlockProvider;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
@@ -28,17 +28,17 @@ public class Report {
     public void run() throws Exception {
         Hold hold = DistlockProvider.currentHold();
         try {
-            hold.runJob(() -> write(hold.pass())); // reports a failure, which ShedLock would hide from distlock
-        } catch (StalePassException e) {
-            LOG.warn("another run has taken over: {}", e.getMessage());
+            hold.runJob(() -> write(hold)); // reports a failure, which ShedLock would hide from distlock
+        } catch (StalePassException | LockLostException e) {
+            LOG.warn("another run may have taken over: {}", e.getMessage());
         }
     }
 
-    private void write(Pass pass) throws InterruptedException {
+    private void write(Hold hold) throws InterruptedException {
         for (int page = 1; page <= PAGES; page++) {
             Thread.sleep(1000); // stands for the work
-            pages.save(pass, page);
-            LOG.info("token {} saved page {}", pass.token(), page);
+            pages.save(hold, page);
+            LOG.info("token {} saved page {}", hold.token(), page);
         }
     }
 }
