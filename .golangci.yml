@@ -1,7 +1,6 @@
 # These limits apply to new code only, tests included. make lint runs go vet and staticcheck on all code.
 version: "2"
 run:
-  go: "1.26" # the prebuilt golangci-lint refuses a newer version, and these linters need only the syntax
   build-tags: [alerts, dependency, examples, full, helm, large, lint, mcp, model, original, promises, recipes, upgrade]
 linters:
   default: none
