@@ -181,8 +181,10 @@ func (o *otherClient) outcome(name string) (answer, error) {
 		outcome := resp.GetEvents()[i].GetOutcome()
 		a := answer{"outcome": "failed", "type": typeName(outcome.GetDetail())}
 		a["cause"] = strings.ToLower(strings.TrimPrefix(resp.GetEvents()[i].GetCause().String(), "END_CAUSE_"))
+		a["ending"] = outcome.GetDetail()
 		if outcome == nil {
 			a["outcome"] = "none"
+			a["ending"] = a["cause"]
 		} else if outcome.GetSucceeded() {
 			a["outcome"] = "succeeded"
 		}
