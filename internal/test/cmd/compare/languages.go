@@ -26,7 +26,7 @@ type program struct {
 
 var programs = []program{
 	{"Python", "thread", []int{1, 16, 64}, time.Second, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "threads"}},
-	{"Python", "task", []int{1, 64}, time.Second, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "asyncio"}},
+	{"Python", "task", []int{1, 16, 64, 512}, time.Second, []string{programsDir + "python/.venv/bin/python", programsDir + "python/pairs.py", "asyncio"}},
 	{"TypeScript", "task", []int{1, 64}, 4 * time.Second, []string{"node", programsDir + "typescript/build/pairs.js"}},
 	{"Java", "thread", []int{1, 64}, 35 * time.Second, []string{"java", "@" + programsDir + "java/pairs/target/options", "compare.Pairs"}},
 }

@@ -12,6 +12,7 @@ import redis
 import redis.asyncio
 
 TTL = 30
+MAX_TASKS = 512  # redis-py needs a connection for each, and allows only 100 by default
 
 
 def serve_threads(lock: Callable[[str], AbstractContextManager[object]]) -> None:
@@ -58,7 +59,7 @@ async def run_tasks(system: str, address: str = "") -> None:
         async with distlock.AsyncClient.from_env() as client:
             await serve_tasks(lambda name: client.lock(name, ttl=TTL))
     else:
-        async with redis.asyncio.Redis.from_url(f"redis://{address}") as store:
+        async with redis.asyncio.Redis.from_url(f"redis://{address}", max_connections=MAX_TASKS) as store:
             await serve_tasks(lambda name: store.lock(name, timeout=TTL))
 
 
