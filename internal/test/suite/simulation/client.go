@@ -325,7 +325,7 @@ func (c *client) randomAcquisition() *acquisition {
 // releases them, or dies while holding them.
 func (c *client) useImplicitLease() {
 	w := c.randomAcquisition()
-	if c.w.seed%3 != 0 && w.devices == nil && c.rng.IntN(2) == 0 { // the other runs keep long queues of ordinary waiters
+	if c.w.seed%3 != 0 && w.limit == 0 && c.rng.IntN(2) == 0 { // the other runs keep long queues of ordinary waiters
 		c.makeReplacing(w)
 	}
 	w, g, sent, ok := c.acquireOrResume(w)
