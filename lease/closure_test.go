@@ -2,6 +2,7 @@ package lease
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -124,5 +125,91 @@ func TestCloseIsValidated(t *testing.T) {
 			}
 		}
 		r.checkEmpty()
+	})
+}
+
+// closersOf names what keeps a lock or its slots closed.
+func closersOf(r *rig, name string) string {
+	k, _, _ := r.StaleLock(name)
+	var names []string
+	for _, c := range k.Closures {
+		if c.MinHold {
+			names = append(names, "minimum")
+		} else {
+			names = append(names, c.By)
+		}
+	}
+	slices.Sort(names)
+	return strings.Join(names, " ")
+}
+
+func TestOpenSparesOthersClosures(t *testing.T) {
+	freeze := CloseRequest{By: "dana"}
+	own := CloseRequest{By: "script"}
+	slot := CloseRequest{By: "dana", Slot: "x", Slots: []string{"x", "y"}}
+	for name, c := range map[string]struct {
+		hasMinHold bool
+		closures   []CloseRequest
+		open       OpenRequest
+		want       string // what is left after opening twice
+	}{
+		"a freeze":                      {closures: []CloseRequest{freeze}, want: "dana"},
+		"a freeze and its own":          {closures: []CloseRequest{freeze, own}, want: "dana"},
+		"a slot":                        {closures: []CloseRequest{slot}, open: OpenRequest{Slot: "x"}, want: "dana"},
+		"all":                           {closures: []CloseRequest{freeze, own}, open: OpenRequest{Which: machine.AllClosures}},
+		"a minimum hold time":           {hasMinHold: true},
+		"a minimum hold time, with own": {hasMinHold: true, open: OpenRequest{Which: machine.OnlyOwn}, want: "minimum"},
+		"both":                          {hasMinHold: true, closures: []CloseRequest{freeze}, want: "dana minimum"},
+		"both, and its own":             {hasMinHold: true, closures: []CloseRequest{freeze, own}, want: "dana minimum"},
+		"a slot and a minimum":          {hasMinHold: true, closures: []CloseRequest{slot}, open: OpenRequest{Slot: "x"}, want: "dana minimum"},
+	} {
+		bubble(t, func(t *testing.T, r *rig) {
+			if c.hasMinHold {
+				r.mustAcquire(AcquireRequest{Names: []string{"a"}, TTL: time.Hour, AtLeast: time.Hour})
+			}
+			for _, closure := range c.closures {
+				closure.Name = "a"
+				closure.For = time.Hour
+				r.mustDo(&closure)
+			}
+			c.open.Name = "a"
+			c.open.By = "script"
+			for range 2 {
+				r.Do(t.Context(), &c.open) // most of these are refused
+			}
+			if got := closersOf(r, "a"); got != c.want {
+				t.Errorf("%s: closed by %q, want %q", name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestOpenSparesAClosureThatBeginsAfterItsRead(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.mustAcquire(AcquireRequest{Names: []string{"a"}, TTL: time.Hour, AtLeast: time.Hour})
+		time.Sleep(time.Millisecond) // so that the closure has another Since
+		selected, err := (&OpenRequest{Name: "a", By: "script"}).task(r.Manager)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.mustDo(&CloseRequest{Name: "a", For: time.Hour, By: "dana"})
+		done := make(chan Reply, 1)
+		selected.from().done = done
+		r.inbox.put(selected)
+		<-done
+		if got := closersOf(r, "a"); got != "dana minimum" {
+			t.Errorf("closed by %q, want dana and the minimum hold time", got)
+		}
+	})
+}
+
+func TestOpenWithSinceEndsAnotherOperatorsClosure(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.mustDo(&CloseRequest{Name: "a", For: time.Hour, By: "dana"})
+		k, _, _ := r.StaleLock("a")
+		r.mustDo(&OpenRequest{Name: "a", By: "erin", Since: k.Closures[0].Since})
+		if got := closersOf(r, "a"); got != "" {
+			t.Errorf("closed by %q, want an open lock", got)
+		}
 	})
 }

@@ -69,7 +69,7 @@ func (o *otherClient) do(do string, args answer) (answer, error) {
 	case "close":
 		return answer{}, o.close(name, args)
 	case "open":
-		_, err := o.locks.Open(o.ctx, &pb.OpenRequest{Name: name, Slot: slotOf(args)})
+		_, err := o.locks.Open(o.ctx, &pb.OpenRequest{Name: name, Slot: slotOf(args), All: true})
 		return answer{}, err
 	case "join":
 		return answer{}, o.join(division.Group(name), owner, args["items"].(string), args["wants"].(string))

@@ -24,7 +24,7 @@ func TestLimitNamesItsConsumers(t *testing.T) {
 		{"leases", consumers{{Of: "leases", Used: 99}}, "clients without an owner have 99", "revoke"},
 		{"locks", consumers{{Of: "locks", Used: 9, Principal: "token:victim"}}, "no single client", "revoke"},
 		{"locks", consumers{{Of: "locks", Used: 99, Owner: "a"}, {Of: "closed locks", Used: 98, Owner: "a"}}, "keep 98 of its locks closed", "largest"},
-		{"locks", consumers{{Of: "locks", Used: 99, Owner: "a"}, {Of: "closed locks", Used: 98, Owner: "a"}}, "distlock lock open NAME", "lock break"},
+		{"locks", consumers{{Of: "locks", Used: 99, Owner: "a"}, {Of: "closed locks", Used: 98, Owner: "a"}}, "distlock lock why NAME", "--all"},
 		{stateLimit, consumers{{Of: "memory", Used: 90 << 20, Principal: "token:a"}}, "--max-state-mib distlock lease revoke --principal token:a}", "single"},
 		{stateLimit, consumers{{Of: "memory", Used: 1 << 20, Principal: "token:a"}}, "token:a has 1 MiB no single client", "revoke"},
 		{"connections", consumers{{Of: "connections", Used: 99, Address: "10.0.0.7"}}, "10.0.0.7 has 99 if the first of these leaks them, restart", "revoke"},

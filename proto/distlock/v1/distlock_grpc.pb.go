@@ -79,9 +79,9 @@ type LockServiceClient interface {
 	// Close keeps a lock, or one of its slots, from being granted for a time. Holders finish,
 	// and waiters keep their positions. A second call replaces the time and the reason.
 	Close(ctx context.Context, in *CloseRequest, opts ...grpc.CallOption) (*CloseResponse, error)
-	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
-	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
-	// Without since, a retry could end a second closure or minimum hold time.
+	// Open ends the requester's closure of a slot or of the whole lock or, if nobody has closed the
+	// lock, its minimum hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing
+	// to end. Without since or own, a retry could end a minimum hold time too.
 	Open(ctx context.Context, in *OpenRequest, opts ...grpc.CallOption) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(ctx context.Context, in *SetMetadataRequest, opts ...grpc.CallOption) (*SetMetadataResponse, error)
@@ -316,9 +316,9 @@ type LockServiceServer interface {
 	// Close keeps a lock, or one of its slots, from being granted for a time. Holders finish,
 	// and waiters keep their positions. A second call replaces the time and the reason.
 	Close(context.Context, *CloseRequest) (*CloseResponse, error)
-	// Open ends the closure of a slot, or that of the whole lock, or else the lock's minimum
-	// hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing to end.
-	// Without since, a retry could end a second closure or minimum hold time.
+	// Open ends the requester's closure of a slot or of the whole lock or, if nobody has closed the
+	// lock, its minimum hold time. It never ends a hold, and fails with NOT_CLOSED if there is nothing
+	// to end. Without since or own, a retry could end a minimum hold time too.
 	Open(context.Context, *OpenRequest) (*OpenResponse, error)
 	// SetMetadata replaces a hold's metadata. Only the lease's principal may call it.
 	SetMetadata(context.Context, *SetMetadataRequest) (*SetMetadataResponse, error)

@@ -58,7 +58,7 @@ caps: [{principals: ["token:op"], max-locks: 1}]
 
 		_, err = g.Locks().Open(g.As(t, "token:ci"), &pb.OpenRequest{Name: "deploy"})
 		rig.CheckError(t, err, codes.PermissionDenied, reason.PermissionDenied)
-		if _, err := g.Locks().Open(g.As(t, "token:op"), &pb.OpenRequest{Name: "deploy", Reason: "hotfix"}); err != nil {
+		if _, err := g.Locks().Open(g.As(t, "token:op"), &pb.OpenRequest{Name: "deploy", By: "dana", Reason: "hotfix"}); err != nil {
 			t.Fatal(err)
 		}
 		_, err = g.Locks().Open(g.As(t, "token:op"), &pb.OpenRequest{Name: "deploy"})
@@ -97,7 +97,7 @@ func TestHistoryAndWatchKeepAClosure(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.Stop()
 		r = rig.Start(t, rig.Durable(dir), rig.WithHistory)
-		if _, err := r.Locks().Open(rig.Soon(t), &pb.OpenRequest{Name: "phones", Slot: "pixel7", By: "erin", Reason: "repaired"}); err != nil {
+		if _, err := r.Locks().Open(rig.Soon(t), &pb.OpenRequest{Name: "phones", Slot: "pixel7", By: "erin", Reason: "repaired", All: true}); err != nil {
 			t.Fatal(err)
 		}
 		overflowRing(r)
