@@ -13,6 +13,8 @@ import (
 	"github.com/distlock/distlock/internal/server/replica/datadir"
 	"github.com/distlock/distlock/internal/test/kit/memnet"
 	"github.com/distlock/distlock/internal/test/kit/rig"
+	original "github.com/distlock/distlock/proto/distlock"
+	pb "github.com/distlock/distlock/proto/distlock/v1"
 )
 
 // onDefaultDir returns the settings of servers that share a port and its record, and have no DataDir.
@@ -56,10 +58,73 @@ func TestTrialWithoutLeaseIsLeft(t *testing.T) {
 	})
 }
 
-func TestTrialThatMayHaveALeaseIsRefused(t *testing.T) {
+func TestTrialWithOnlyFreeLocksIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		settings := onDefaultDir(t)
+		enterTempDir(t)
+		r := rig.Start(t, settings).AwaitNewestLevel()
+		if _, err := r.Original().CreateLock(rig.Soon(t), &original.Lock{Key: "declared"}); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(closeForAMinute(r, &pb.CloseRequest{Name: "closed"}), startLockDelay(r), startMinHold(r)); err != nil {
+			t.Fatal(err)
+		}
+		letTimePass(r, 2*time.Minute)
+		r.Stop()
+
+		second := enterTempDir(t)
+		rig.Start(t, settings).AwaitNewestLevel().Stop()
+		if _, err := os.Stat(second); err != nil {
+			t.Errorf("the second server did not use its working directory: %v", err)
+		}
+	})
+}
+
+// letTimePass advances the clock in steps, and lets the server act on each.
+func letTimePass(r *rig.Server, d time.Duration) {
+	for range d / time.Second {
+		r.Clock.Advance(time.Second)
+		synctest.Wait()
+	}
+}
+
+func closeForAMinute(r *rig.Server, req *pb.CloseRequest) error {
+	req.Duration = rig.Span(time.Minute)
+	_, err := r.Locks().Close(rig.Soon(r.T), req)
+	return err
+}
+
+// startLockDelay leaves a lock-delay of a minute, and no lease.
+func startLockDelay(r *rig.Server) error {
+	req := &pb.AcquireRequest{Names: []string{"delayed"}, Ttl: rig.Span(time.Second), LockDelay: rig.Span(time.Minute)}
+	_, err := r.Locks().Acquire(rig.Soon(r.T), req)
+	letTimePass(r, 10*time.Second)
+	return err
+}
+
+// startMinHold leaves a minimum hold time of a minute, and no lease.
+func startMinHold(r *rig.Server) error {
+	req := &pb.AcquireRequest{Names: []string{"nightly"}, Ttl: rig.Span(time.Minute), HoldAtLeast: rig.Span(time.Minute)}
+	resp, err := r.Locks().Acquire(rig.Soon(r.T), req)
+	if err != nil {
+		return err
+	}
+	_, err = r.Locks().Release(rig.Soon(r.T), &pb.ReleaseRequest{Name: "nightly", Token: resp.GetHold().GetToken()})
+	return err
+}
+
+func TestTrialWhoseLocksMayNotBeFreeIsRefused(t *testing.T) {
 	for name, leave := range map[string]func(r *rig.Server, dir string) error{
 		"lease":   func(r *rig.Server, _ string) error { r.Acquire("a", time.Minute); return r.Stop() },
 		"running": func(*rig.Server, string) error { return nil },
+		"closure": func(r *rig.Server, _ string) error {
+			return errors.Join(closeForAMinute(r, &pb.CloseRequest{Name: "deploy"}), r.Stop())
+		},
+		"closed slot": func(r *rig.Server, _ string) error {
+			return errors.Join(closeForAMinute(r, &pb.CloseRequest{Name: "phones", Slot: "a", Slots: []string{"a", "b"}}), r.Stop())
+		},
+		"lock-delay":        func(r *rig.Server, _ string) error { return errors.Join(startLockDelay(r), r.Stop()) },
+		"minimum hold time": func(r *rig.Server, _ string) error { return errors.Join(startMinHold(r), r.Stop()) },
 		"damaged": func(r *rig.Server, dir string) error {
 			return errors.Join(r.Stop(), os.Remove(filepath.Join(dir, datadir.IdentityFile)))
 		},

@@ -38,6 +38,7 @@ type BackupInfo struct {
 	Locks     int         `json:"locks"`
 	Version   string      `json:"version"` // the server's version
 	InGrace   bool        `json:"-"`       // holders of an earlier cluster may still run; not stored
+	HasDelay  bool        `json:"-"`       // a closure, a minimum hold time or a lock-delay has not ended; not stored
 }
 
 // Backup writes a consistent copy of the state without blocking grants. Only a confirmed leader
@@ -83,8 +84,16 @@ func backupInfo(s snapshot, version string, now time.Time) BackupInfo {
 	counts := s.view.Counts()
 	return BackupInfo{
 		ClusterID: s.note.ClusterID, At: now.UTC().Truncate(time.Second), LastToken: s.view.LastToken(),
-		Leases: counts.Leases, Locks: counts.Locks, Version: version, InGrace: s.view.Grace() > 0,
+		Leases: counts.Leases, Locks: counts.Locks, Version: version, InGrace: s.view.Grace() > 0, HasDelay: hasDelay(s.view),
 	}
+}
+
+func hasDelay(view *machine.View) (found bool) {
+	view.EachDelay(func(string, machine.Delay) bool {
+		found = true
+		return false
+	})
+	return found
 }
 
 // ErrNotBackup indicates that a file is not a complete backup.
