@@ -17,11 +17,13 @@ func TestLikelySlotMistake(t *testing.T) {
 		"cuda:{0..1}": "write the range as cuda:0,cuda:1",
 		"8000-8999":   "write the range as 8000,8001,...,8999",
 		"gpu0 gpu1":   "separate names with commas, as in --slots gpu0,gpu1",
+		"0 1 2":       "separate names with commas, as in --slots 0,1,2",
 		"a; b":        "separate names with commas, as in --slots a,b",
 		"gpu{0,1}":    "list each name, because patterns are not expanded",
 		"/dev/tty*":   "list each name, because patterns are not expanded",
 
 		"0": "", "2,3": "", "gpu0": "", "emulator-5554": "", "us-east-1": "", "rack1-2,rack1-3": "", "Pixel 7,Pixel 8": "", "[::1]:80": "",
+		"Pixel 7": "", "Galaxy S23 Ultra": "", "A100 80GB": "", "left arm": "",
 	} {
 		_, got, _ := strings.Cut(likelySlotMistake(strings.Split(list, ",")), "one slot; ")
 		if got != want {
