@@ -113,7 +113,7 @@ func stopAdvice(h *client.Health, c client.Consumer, u client.Usage) (do, comman
 	do = "if the first of these leaks, stop its program and run the command below; "
 	for _, closed := range consumersOf(h, "closed locks") {
 		if leaseFilter(closed) == filter && (c.Of == "locks" || c.Of == "memory") {
-			do += fmt.Sprintf("minimum hold times or closures keep %d of its locks closed even then, until you open each as distlock lock why NAME suggests; ", closed.Used)
+			do += fmt.Sprintf("minimum hold times or closures keep %d of its locks closed even then; distlock lock why NAME says how to open each; ", closed.Used)
 		}
 	}
 	return do, "distlock lease revoke " + filter
