@@ -41,6 +41,10 @@ func TestDeployFromCI(t *testing.T) {
 			})
 		}
 	}
+	t.Run(gitLabWithSu.name+"/cancel during the installation", func(t *testing.T) {
+		t.Parallel()
+		newDeployTrial(t, gitLabWithSu).cancelDuringInstall()
+	})
 	t.Run("deploys overlap without the lock", func(t *testing.T) {
 		t.Parallel()
 		x := newDeployTrial(t, ciRunners[0])
@@ -106,10 +110,30 @@ func (x *deployTrial) cancelWaitingJob() {
 	x.finish(a)
 }
 
+// cancelDuringInstall kills the job's shell before setpriv can ask to be notified of that.
+func (x *deployTrial) cancelDuringInstall() {
+	x.shell("touch slow-install")
+	a := x.startJob("a", "fails")
+	x.await("the installation to begin", func() bool {
+		_, err := os.Stat(filepath.Join(a.dir, "installing"))
+		return err == nil
+	})
+	x.runner.cancel(a)
+	x.shell("rm slow-install")
+	x.await("the job to end", a.hasEnded)
+	if events := x.read("target"); events != "" {
+		x.t.Errorf("target = %q, want no deploy by the canceled job", events)
+	}
+}
+
 func (x *deployTrial) cancel(behavior string) {
 	a, next := x.startDeploying("a", behavior), x.startWaiting("next")
 	canceled := time.Now()
 	x.runner.cancel(a)
+	if x.runner.usesSu && behavior == "ignores signals" { // nothing kills the script, so it keeps the lock until it ends
+		x.save(filepath.Join(a.dir, "finish"), "", 0o600)
+		x.awaitEvent("a finished")
+	}
 	x.awaitEvent("next started")
 	x.t.Logf("the next job started %.1f s after the cancellation", time.Since(canceled).Seconds())
 	if behavior == "cleans up" && !strings.Contains(x.read("target"), "a cleaned up") {
@@ -163,7 +187,10 @@ func (x *deployTrial) startJob(name, behavior string) *ciJob {
 	x.save(filepath.Join(j.dir, "ca.crt"), x.read("pki/ca.crt"), x.runner.mode)
 	x.save(filepath.Join(j.dir, "deploy.sh"), read(x.t, "internal/test/suite/manual/testdata/recipes/project/deploy.sh"), x.runner.mode|0o111)
 	x.save(filepath.Join(j.dir, "job.sh"), x.script, 0o600)
-	cmd := exec.Command("bash", "-c", "exec bash job.sh >>../output 2>&1")
+	if x.runner.usesSu {
+		x.shell(fmt.Sprintf("touch target output && chown -R %s %s target output && chmod a+rx . %s", suUser, name, quote(binaries)))
+	}
+	cmd := x.runner.command()
 	cmd.Dir, cmd.SysProcAttr = j.dir, &syscall.SysProcAttr{Setsid: true}
 	cmd.Env = append([]string{"JOB=" + name, "BEHAVIOR=" + behavior}, x.jobEnv...)
 	if err := cmd.Start(); err != nil {

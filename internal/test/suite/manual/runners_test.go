@@ -4,6 +4,8 @@ package manual
 
 import (
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,16 +26,38 @@ type ciRunner struct {
 	load   func(t *testing.T, secret string) (script string, env map[string]string)
 	mode   os.FileMode // of the files in the checkout
 	cancel func(j *ciJob)
+	usesSu bool // su starts the job's shell, in a session that the runner's signals do not reach
 }
 
 var ciRunners = []ciRunner{
-	{"GitHub", loadGitHubJob, 0o644, cancelOnGitHub},
-	{"GitLab with Docker", loadGitLabJob, 0o666, cancelInDocker}, // this executor clones with umask 0
-	{"GitLab with a shell", loadGitLabJob, 0o644, cancelInShell},
+	{name: "GitHub", load: loadGitHubJob, mode: 0o644, cancel: cancelOnGitHub},
+	{name: "GitLab with Docker", load: loadGitLabJob, mode: 0o666, cancel: cancelInDocker}, // this executor clones with umask 0
+	{name: "GitLab with a shell", load: loadGitLabJob, mode: 0o644, cancel: cancelInShell},
+	gitLabWithSu,
 }
 
-// installLine starts the line that installs distlock. The runners skip it, and use the binary under test.
+// gitLabWithSu is the shell executor as GitLab's packages set it up.
+var gitLabWithSu = ciRunner{name: "GitLab with su", load: loadGitLabJob, mode: 0o644, cancel: cancelInShell, usesSu: true}
+
+// command returns the command that runs job.sh.
+func (r ciRunner) command() *exec.Cmd {
+	const shell = "echo $$ >" + shellPIDFile + "; exec bash job.sh >>../output 2>&1"
+	if r.usesSu {
+		return exec.Command("su", "--preserve-environment", "-s", "/bin/bash", suUser, "-c", shell)
+	}
+	return exec.Command("bash", "-c", shell)
+}
+
+const (
+	shellPIDFile = "shell.pid"
+	suUser       = "nobody" // su starts no new session for root
+)
+
+// installLine starts the line that installs distlock. The runners use the binary under test instead.
 const installLine = "go install github.com/distlock/distlock/cmd/distlock@"
+
+// imitatedInstall replaces that line on GitLab. It lasts as long as the file "slow-install" exists.
+const imitatedInstall = "touch installing; while [ -e ../slow-install ]; do sleep 0.1; done"
 
 func loadGitHubJob(t *testing.T, secret string) (script string, env map[string]string) {
 	var workflow struct {
@@ -62,8 +86,12 @@ func loadGitLabJob(t *testing.T, secret string) (script string, env map[string]s
 	decodeRecipe(t, "# .gitlab-ci.yml", &pipeline)
 	deploy := pipeline["deploy"]
 	deploy.Variables["DISTLOCK_BEARER_TOKEN"] = secret
-	lines := slices.DeleteFunc(deploy.Script, func(line string) bool { return strings.HasPrefix(line, installLine) })
-	return "trap exit 1 TERM\nset -eo pipefail\n: | eval " + quote(strings.Join(lines, "\n")) + "\nexit 0\n", deploy.Variables
+	for i, line := range deploy.Script {
+		if strings.HasPrefix(line, installLine) {
+			deploy.Script[i] = imitatedInstall
+		}
+	}
+	return "trap exit 1 TERM\nset -eo pipefail\n: | eval " + quote(strings.Join(deploy.Script, "\n")) + "\nexit 0\n", deploy.Variables
 }
 
 func decodeRecipe(t *testing.T, firstLine string, into any) {
@@ -102,27 +130,41 @@ func cancelInDocker(j *ciJob) {
 // minutes until it sends SIGKILL.
 func cancelInShell(j *ciJob) {
 	syscall.Kill(-j.pid, syscall.SIGTERM)
-	if !j.within(15*time.Second, j.exited.Load) {
+	if !j.within(15*time.Second, j.hasEnded) {
 		syscall.Kill(-j.pid, syscall.SIGKILL)
 	}
 }
 
-// ciJob is a job's checkout and its processes, which have a session of their own.
+// ciJob is a job's checkout and its processes, which have a session of their own, or two with su.
 type ciJob struct {
 	job
 	t   *testing.T
 	dir string
 }
 
+// hasEnded reports whether all of the job's processes have exited.
+func (j *ciJob) hasEnded() bool { return j.exited.Load() && len(j.processes()) == 0 }
+
+// sessions returns the IDs of the job's sessions.
+func (j *ciJob) sessions() []int {
+	text, _ := os.ReadFile(filepath.Join(j.dir, shellPIDFile))
+	shell, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil { // the shell has not started yet
+		return []int{j.pid}
+	}
+	return []int{j.pid, shell}
+}
+
 // processes returns the job's live processes in ascending order.
 func (j *ciJob) processes() (pids []int) {
+	sessions := j.sessions()
 	entries, _ := os.ReadDir("/proc")
 	for _, entry := range entries {
 		pid, err := strconv.Atoi(entry.Name())
 		if err != nil {
 			continue
 		}
-		if sid, _ := unix.Getsid(pid); sid != j.pid {
+		if sid, _ := unix.Getsid(pid); !slices.Contains(sessions, sid) {
 			continue
 		}
 		if _, err := os.Readlink("/proc/" + entry.Name() + "/exe"); err == nil { // a zombie has none
