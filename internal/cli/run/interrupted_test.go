@@ -98,7 +98,10 @@ bindings: [{role: job, principals: ["*"]}]
 // TestFailedRevocationLeavesLockToExpire checks that a run never falls back to a release, which would skip the delay.
 func TestFailedRevocationLeavesLockToExpire(t *testing.T) {
 	dropRevocations := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if _, isRevocation := req.(*pb.RevokeRequest); isRevocation {
+		if revocation, isRevocation := req.(*pb.RevokeRequest); isRevocation {
+			if !revocation.GetOwn() {
+				t.Error("the revocation lacks own, so it would be audited as forced")
+			}
 			return status.Error(codes.Unavailable, "lost")
 		}
 		return invoke(ctx, method, req, reply, cc, opts...)
