@@ -182,9 +182,10 @@ func TestLinksResolve(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]+))?\)`)
 	punctuation := regexp.MustCompile(`[^\w -]`) // GitHub drops it from anchors
 	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)
+	codeBlock := regexp.MustCompile("(?ms)^```.*?^```$") // a generic function looks like a link
 	seen := 0
 	for file, text := range pages(t) {
-		for _, to := range link.FindAllStringSubmatch(text, -1) {
+		for _, to := range link.FindAllStringSubmatch(codeBlock.ReplaceAllString(text, ""), -1) {
 			seen++
 			target := filepath.Join(filepath.Dir(file), cmp.Or(to[1], filepath.Base(file)))
 			if _, err := os.Stat(target); err != nil {
