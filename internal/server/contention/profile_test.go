@@ -128,7 +128,7 @@ func TestUncontendedCountsExplainNoWaiting(t *testing.T) {
 	s.start("lock")
 	s.add(&history.Span{Counted: 700, End: 6e9})
 	s.add(&history.Span{Queued: true, Start: 1e9, End: 3e9, CountsUntil: math.MaxInt64})
-	if got := s.finish().result(); got.NoHolder != 2 || got.TooLow || got.Worst != (Moment{"lock", 1e9, 3e9, 2}) {
+	if got := s.finish().result(); got.NoHolder != 2 || got.TooLow || got.Worst != (Moment{"lock", 1e9, 3e9, 0, 2}) {
 		t.Errorf("row = %+v, want exactly 2 s without a holder, as the worst moment", got)
 	}
 }
@@ -137,10 +137,11 @@ func TestHoldersShareTheBlameBelowAQuarter(t *testing.T) {
 	withRig(t, func(r *rig) {
 		block := func(owner string, seconds time.Duration) Moment {
 			since, release, giveUp := now(), r.acquire(owner, "ledger"), r.acquire("web", "ledger")
+			token := r.firstToken("ledger")
 			time.Sleep(seconds * time.Second)
 			giveUp()
 			release()
-			return Moment{"ledger", since, now(), float64(seconds)}
+			return Moment{"ledger", since, now(), token, float64(seconds)}
 		}
 		for range 4 {
 			block("checkout", 1)
@@ -164,6 +165,7 @@ func TestWorstMomentShowsTheBlamedWorkload(t *testing.T) {
 		// block makes a request wait for some seconds in the middle of a hold.
 		block := func(owner, lock string, seconds time.Duration) Moment {
 			since, release := now(), r.acquire(owner, lock)
+			token := r.firstToken(lock)
 			time.Sleep(time.Second)
 			giveUp := r.acquire("web", lock)
 			time.Sleep(seconds * time.Second)
@@ -171,7 +173,7 @@ func TestWorstMomentShowsTheBlamedWorkload(t *testing.T) {
 			until := now()
 			time.Sleep(time.Second)
 			release()
-			return Moment{lock, since, until, float64(seconds)}
+			return Moment{lock, since, until, token, float64(seconds)}
 		}
 		block("audit-x2k9p:1", "ledger/1", 2)
 		want := block("audit-bm9bc:1", "ledger/2", 3)

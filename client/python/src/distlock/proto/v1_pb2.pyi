@@ -1069,14 +1069,16 @@ class ContentionRow(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_prefix: _Optional[bool] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waits: _Optional[int] = ..., gave_up: _Optional[int] = ..., still_waiting: _Optional[int] = ..., older_waits: _Optional[int] = ..., holds: _Optional[int] = ..., counted_holds: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., no_holder: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., unknown_holder: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., locks: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., waited_by_step: _Optional[_Iterable[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]]] = ..., standbys: _Optional[int] = ..., workloads: _Optional[_Iterable[_Union[ContentionShare, _Mapping]]] = ..., too_low: _Optional[bool] = ..., worst: _Optional[_Union[ContentionMoment, _Mapping]] = ..., shared_by: _Optional[int] = ...) -> None: ...
 
 class ContentionMoment(_message.Message):
-    __slots__ = ("lock", "since", "until")
+    __slots__ = ("lock", "since", "until", "token")
     LOCK_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     UNTIL_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
     lock: str
     since: _timestamp_pb2.Timestamp
     until: _timestamp_pb2.Timestamp
-    def __init__(self, lock: _Optional[str] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    token: int
+    def __init__(self, lock: _Optional[str] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ...) -> None: ...
 
 class ContentionShare(_message.Message):
     __slots__ = ("name", "waited")
