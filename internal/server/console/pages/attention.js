@@ -4,7 +4,7 @@ import { read } from './api.js';
 import { bdi, h } from './dom.js';
 import { count, localTime } from './format.js';
 import { isUnannounced } from './outage.js';
-import { badge } from './outcome.js';
+import { badge, describeReason, outcomes } from './outcome.js';
 import { Poll } from './poll.js';
 import { listState } from './scroll.js';
 import { address, containing, mark, showAll, to } from './views.js';
@@ -37,7 +37,7 @@ function cannotCheck({ pulse }, verdicts) {
 const explain = failure => `Failed to check the expectations: ${failure.message}.`;
 
 /** @type {(app: App, verdicts: Poll<Verdict[]>) => boolean} */
-export const areCurrent = (app, verdicts) => !cannotCheck(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;
+const areCurrent = (app, verdicts) => !cannotCheck(app, verdicts) && Date.now() - verdicts.fetchedAt < maxAge;
 
 /** Says what a calm headline rests on. @type {(expected: number) => string} */
 function basis(expected) {
@@ -55,18 +55,29 @@ function subjectLink({ kind, name }) {
 }
 
 /** An unmet verdict stays unmet until a check says otherwise, but a met one needs a current check. @type {(verdict: Verdict, isCurrent: boolean) => unknown} */
-export function verdictStatus({ met }, isCurrent) {
+function verdictStatus({ met }, isCurrent) {
   if (!met) return [badge('failed'), mark('lost', 'unmet')];
   return isCurrent ? [badge('met'), mark('held', 'met')] : mark('free', 'unknown');
 }
 
+/** Whether a verdict is on a prefix of a name. @type {(verdict: Verdict, name: string) => boolean} */
+export const coversName = (verdict, name) => verdict.kind === 'prefix' && name.startsWith(verdict.name);
+
+/**
+ * Shows the verdicts that concern a page, and on a lock's page also its latest runs.
+ * @type {(app: App, verdicts: Poll<Verdict[]>, concernsPage: (verdict: Verdict) => boolean, latest?: import('./outcome.js').Latest) => unknown}
+ */
+export function verdictCards(app, verdicts, concernsPage, latest) {
+  return outcomes(latest, verdicts.value?.filter(concernsPage) ?? [], verdict => verdictStatus(verdict, areCurrent(app, verdicts)));
+}
+
 /** @type {(verdict: Verdict, isCurrent: boolean) => Node} */
 function row(verdict, isCurrent) {
-  const { kind, name, rules, declared, met, reason, lastSuccessAt } = verdict;
+  const { kind, name, rules, declared, met, lastSuccessAt } = verdict;
   return h('tr', { key: `${declared} ${kind} ${name}`, class: !met && 'unmet' },
     h('td', { class: 'status' }, verdictStatus(verdict, isCurrent)), h('td', { class: 'name' }, subjectLink(verdict)),
     h('td', { class: 'rules' }, rules.split(/(?<=,) /).map((rule, i) => [i > 0 && ' ', h('span', {}, rule)])),
-    h('td', { class: 'reason' }, bdi(reason)), h('td', { class: 'success' }, lastSuccessAt && localTime(lastSuccessAt)));
+    h('td', { class: 'reason' }, describeReason(verdict)), h('td', { class: 'success' }, lastSuccessAt && localTime(lastSuccessAt)));
 }
 
 const columns = [['status', 'Status'], ['name', 'Name'], ['rules', 'Expected'], ['reason', 'Reason'], ['success', 'Last success']];

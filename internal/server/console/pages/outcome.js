@@ -1,8 +1,8 @@
 // How a lock's work last ended, from the filters of the history, and the verdicts on its expectations.
 
 import { read } from './api.js';
-import { bdi, h } from './dom.js';
-import { ago, outcomeText, short, since, slotsText } from './format.js';
+import { bdi, h, visible } from './dom.js';
+import { ago, localTime, outcomeText, short, since, slotsText } from './format.js';
 import { mark } from './views.js';
 
 /**
@@ -47,26 +47,46 @@ export function latestHolds(name) {
   return read('locks/history', { name, filter: 'latest' }).catch(() => null);
 }
 
-/** @type {(title: string, isBad: boolean, main: unknown, detail: unknown) => Node} */
+/** Shows a verdict's reason, with the end of a closure in local time. @type {(verdict: Verdict) => Node} */
+export function describeReason({ reason = '' }) {
+  const parts = visible(reason).split(/(?<= until )(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)/);
+  /** A client's text can imitate a time. @type {(part: string, index: number) => boolean} */
+  const isTime = (part, index) => index % 2 === 1 && !Number.isNaN(Date.parse(part));
+  return bdi(h('span', {}, parts.map((part, index) => isTime(part, index) ? localTime(part) : part)));
+}
+
+/** Describes a release without an outcome. A replacement is a recall too. @type {(hold: Entry) => unknown} */
+function describeNoOutcome({ recall }) {
+  if (!recall) return 'none reported';
+  const by = recall.by || recall.byPrincipal;
+  return ['none, released after a recall', by && [' by ', bdi(by)]];
+}
+
+/** @type {(title: unknown, isBad: boolean, main: unknown, detail: unknown) => Node} */
 const card = (title, isBad, main, detail) =>
   h('div', { class: isBad && 'bad' }, h('dt', {}, title), h('dd', {}, main), h('dd', { class: 'quiet' }, detail));
 
 /** @type {(title: string, hold: Entry) => Node} */
 function runCard(title, hold) {
   const result = resultOf(hold), isBad = result === 'failed' || result === 'lost';
-  const text = result === 'released' ? 'none reported' : [isBad && badge(result), describeResult(hold)];
+  const text = result === 'released' ? describeNoOutcome(hold) : [isBad && badge(result), describeResult(hold)];
   return card(title, isBad, text, [ago(hold.endedAt), ', ', describeRun(hold)]);
 }
+
+/** The causes of the verdicts that name a lock's last exclusive hold. */
+const lastRunCauses = ['no-outcome', 'failed', 'lost'];
 
 /** Returns no cards for a lock that has only plain releases, unless it is expected to succeed. @type {(latest: Latest, verdicts: Verdict[]) => unknown[]} */
 function runCards(latest, verdicts) {
   const isRun = hold => resultOf(hold) !== 'released' || hold.mode !== 'shared';
   const runs = latest.entries.filter(hold => hold.endedAt && isRun(hold)).sort((a, b) => Date.parse(b.endedAt) - Date.parse(a.endedAt) || b.token - a.token);
-  const [last] = runs, reported = runs.find(hold => resultOf(hold) !== 'released'), success = runs.find(hold => resultOf(hold) === 'succeeded');
-  const lacksOutcome = verdicts.some(verdict => verdict.cause === 'no-outcome');
-  if (!reported && !lacksOutcome) return [];
-  // A later hold can hide the run that a verdict names.
-  const showsLast = Boolean(last) && !(lacksOutcome && last === success);
+  const blamesLastRun = verdicts.some(verdict => lastRunCauses.includes(verdict.cause));
+  const last = runs.find(hold => !blamesLastRun || hold.mode !== 'shared');
+  const reported = runs.find(hold => resultOf(hold) !== 'released');
+  const success = runs.find(hold => resultOf(hold) === 'succeeded');
+  if (!reported && !blamesLastRun) return [];
+  // The history may lack the run that a verdict names.
+  const showsLast = Boolean(last) && !(blamesLastRun && resultOf(last) === 'succeeded');
   return [
     showsLast && runCard('Last outcome', last),
     reported && reported !== last && reported !== success && runCard('Last failure', reported),
@@ -75,13 +95,16 @@ function runCards(latest, verdicts) {
   ];
 }
 
+/** @type {(verdict: Verdict) => unknown} */
+const verdictTitle = ({ kind, name, rules }) => kind === 'prefix' ? ['Expected of ', bdi(name), `*: ${rules}`] : `Expected: ${rules}`;
+
 /**
- * Shows a lock's verdicts, the outcome of its last run, and its last failure and success if those are other runs.
+ * Shows verdicts and, for a lock, the outcome of its last run, and its last failure and success if those are other runs.
  * @type {(latest: ?Latest, verdicts: Verdict[], statusOf: (verdict: Verdict) => unknown) => unknown}
  */
 export function outcomes(latest, verdicts, statusOf) {
   const cards = [
-    verdicts.map(verdict => card(`Expected: ${verdict.rules}`, !verdict.met, statusOf(verdict), bdi(verdict.reason))),
+    verdicts.map(verdict => card(verdictTitle(verdict), !verdict.met, statusOf(verdict), describeReason(verdict))),
     latest ? runCards(latest, verdicts) : [],
   ];
   return cards.flat().some(Boolean) && h('dl', { class: 'outcomes', key: 'outcomes' }, cards);

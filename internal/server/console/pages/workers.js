@@ -1,5 +1,6 @@
 // The list of workers, and how they have divided their items.
 
+import { pollVerdicts, verdictCards } from './attention.js';
 import { closuresText } from './closures.js';
 import { bdi, h } from './dom.js';
 import { filters } from './filters.js';
@@ -60,11 +61,13 @@ function pollGroups(live, group, paint) {
   return { group, source, poll: new Poll(() => source.read(), 500, paint) };
 }
 
-export function workers({ live, paint }, filter, inherited) {
+export function workers(app, filter, inherited) {
+  const { live, paint } = app;
   live.wantEvents();
   const order = orderOf('workers', filter, sortKeys), contains = containing(filter.search);
   const polled = inherited && inherited.group === filter.group ? inherited : pollGroups(live, filter.group, paint);
   const { source, poll } = polled;
+  const verdicts = pollVerdicts(paint);
   live.onEvent = e => source.observe(e);
   let all, groups, items; // the last result, its groups that match, and their rows
   return {
@@ -74,6 +77,7 @@ export function workers({ live, paint }, filter, inherited) {
     handOver: () => polled,
     render() {
       if (live.read) poll.tick(); // the watch must start first, so that no change is missed
+      if (filter.group) verdicts.tick();
       if (all !== poll.value) {
         all = poll.value;
         groups = all?.filter(group => contains(group.name));
@@ -86,6 +90,7 @@ export function workers({ live, paint }, filter, inherited) {
         h('header', { class: 'head' }, h('h1', {}, 'Workers'),
           h('p', { role: 'status' }, groups && [plural(groups.length, 'group'), isUnannounced(poll.failure) && `; failed to refresh: ${poll.failure.message}`])),
         filters('workers', filter, [['search', 'Search', 'Search by group'], ['group', 'Exact group', 'outbox']]),
+        verdictCards(app, verdicts, ({ kind, name }) => kind === 'group' && name === filter.group),
         h('ul', { class: 'plain' }, groups?.map(summary)),
         items?.length ? table({
           label: 'Workers', layout: 'workers', items, order, cells, key: row => `${row.leaseId} ${row.group}`,

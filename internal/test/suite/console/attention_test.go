@@ -320,3 +320,36 @@ func TestJobPageShowsVerdict(t *testing.T) {
 	p.waitForMatch(".outcomes", `unmet.*by canceled:1.*Last success`)
 	p.assertTrue("!document.querySelector('.outcomes .mark.held')")
 }
+
+// TestPagesShowVerdictOnPrefix follows an unmet prefix to its list, and from there to a lock.
+func TestPagesShowVerdictOnPrefix(t *testing.T) {
+	const entries = "- {prefix: shop/, waits-at-most: 1s}\n- {prefix: mail/, waits-at-most: 1h}\n"
+	n := serve(t, "--data-dir", t.TempDir(), "--expectations", expectationsFile(t, entries)).ready()
+	n.hold("shop/cart", "ann")
+	n.enqueue(object{"names": []string{"shop/cart"}})
+	p := openPage(t, n, "")
+	for _, step := range []struct{ link, title string }{{unmetNames, "Locks"}, {".lock-name a", "shop/cart"}} {
+		p.do(click(step.link))
+		p.waitForAll("h1", step.title)
+		p.waitForAll(".outcomes dt", "Expected of shop/*: waits at most 1s")
+		p.waitForMatch(".outcomes .bad", "unmet.*shop/cart has 1 waiter")
+		p.checkAccessibility("an unmet prefix on " + step.title)
+	}
+}
+
+func TestWorkersPageShowsVerdictOnGroup(t *testing.T) {
+	p, _ := fakeVerdicts(t, []object{verdict("group", "outbox", false), verdict("group", "mail", true)})
+	p.do(click(unmetNames))
+	p.waitForAll(".outcomes dd", "unmet,outbox has a reason")
+}
+
+// TestVerdictsShowLocalTimes includes a client's text that only looks like a time.
+func TestVerdictsShowLocalTimes(t *testing.T) {
+	closed := verdict("lock", "job", false)
+	closed["reason"] = `lock "job" is closed by dana until 2031-03-12T09:00:00Z ("not until 2031-13-45T09:00:00Z")`
+	p, _ := fakeVerdicts(t, []object{closed})
+	const want = `closed by dana until Mar 1\d, 2031 \d\d:\d\d:00 \("not until 2031-13-45T09:00:00Z"\)$`
+	p.waitForMatch("td.reason", want)
+	p.do(click(unmetNames))
+	p.waitForMatch(".outcomes dd", want)
+}
