@@ -9,8 +9,14 @@ const presets = ['15m', '1h', '6h', '24h', '7d'];
 /** Formats a time for a datetime-local input. @type {(time: number) => string} */
 const localInput = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
+/** Matches the plus sign of a time zone offset, which a URL's query decodes as a space. */
+const decodedPlus = /(?<=\d\d:\d\d(\.\d+)?) (?=\d\d:?\d\d$)/;
+
 /** Returns a time in RFC 3339 format, or '' if text is not a time that the API accepts. @type {(text?: string) => string} */
-const timestamp = (text = '') => /^\d{4}-\d\d-\d\d/.test(text) && Date.parse(text) >= 0 ? new Date(text).toISOString().replace('.000', '') : '';
+function timestamp(text = '') {
+  const time = Date.parse(text.replace(decodedPlus, '+'));
+  return /^\d{4}-\d\d-\d\d/.test(text) && time >= 0 ? new Date(time).toISOString().replace('.000', '') : '';
+}
 
 /** @type {(text?: string) => boolean} */
 export const isDuration = (text = '') => durationPattern.test(text) && milliseconds(text) > 0;
@@ -64,6 +70,16 @@ export class Period {
   get flags() { return ['--since', this.since, ...(this.until ? ['--until', this.until] : [])]; }
 
   /**
+   * Returns the query after an edit. The fields hide milliseconds, so two that show the same time select one instant.
+   * @param {'since' | 'until'} name @param {string} value @returns {{since: string, until: string}}
+   */
+  #queryWith(name, value) {
+    const other = name === 'since' ? this.until : this.since;
+    const showsSameTime = other && Date.parse(localInput(Date.parse(other))) === Date.parse(value);
+    return showsSameTime ? { since: value, until: value } : { ...this.query, [name]: value };
+  }
+
+  /**
    * Returns the form that edits the period.
    * @param {(period: Period) => void} onChange must replace the URL, for which the form has added an entry to the browser's history
    * @returns {Node}
@@ -80,7 +96,7 @@ export class Period {
     const time = (name, label, value) => h('label', {}, h('span', {}, label), h('input', {
       type: 'datetime-local', step: 1, name, value,
       // A partly typed start has no value.
-      onchange: ({ target }) => (timestamp(target.value) || name === 'until') && set(target, { ...this.query, [name]: target.value }),
+      onchange: ({ target }) => (timestamp(target.value) || name === 'until') && set(target, this.#queryWith(name, target.value)),
     }));
     return h('form', { class: 'period', onsubmit: e => e.preventDefault() },
       h('label', {}, h('span', {}, 'Period'), h('select', { name: 'period', onchange },

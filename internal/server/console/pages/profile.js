@@ -6,7 +6,7 @@ import { Failure, read, serverNow } from './api.js';
  * @import { Gap } from './api.js'
  * @import { Period } from './period.js'
  * @typedef {{name: string, waited: string}} Share
- * @typedef {{lock: string, since: string, until: string}} Moment
+ * @typedef {{lock: string, since: string, until: string, token: number}} Moment token is 0 if no hold is to blame
  * @typedef {{name: string, isPrefix: boolean, waited: string, waits: number, gaveUp: number, stillWaiting: number, olderWaits: number, holds: number,
  *   countedHolds: number, holders: Share[], noHolder?: string, unknownHolder?: string, locks: Share[], waitedByStep: string[],
  *   standbys: number, workloads: Share[], tooLow: boolean, worst?: Moment, sharedBy: number}} Row

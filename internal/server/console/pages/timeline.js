@@ -43,7 +43,7 @@ export class Timeline {
   /** @type {{rows: Row[], bars: Bar[], crowded: boolean}} */
   #layout = { rows: [], bars: [], crowded: false };
   #selected = ''; // the ID of the bar whose details are shown
-  #behind; // the host or workload that the overview blames for the period
+  #blamedToken; // of the hold that the overview blames for the period
   /** @type {?Profile} counts the waits of that period, which can be more than the bars */
   #profile = null;
   #events = 0; // how many of the lock's events have arrived
@@ -53,13 +53,13 @@ export class Timeline {
   #wantsScroll; // a URL with a period points at the chart, which many holders push off the screen
   #asOf = 0; // when the history was last known to be current, by the server's clock
 
-  /** @param {App} app @param {string} name @param {{since?: string, until?: string, behind?: string}} query */
+  /** @param {App} app @param {string} name @param {{since?: string, until?: string, token?: string}} query */
   constructor(app, name, query) {
     this.#app = app;
     this.#name = name;
     this.#period = new Period(query);
-    this.#behind = query.behind;
-    if (query.behind) this.#profile = new Profile(name, this.#period, app.paint);
+    this.#blamedToken = query.token;
+    if (query.token) this.#profile = new Profile(name, this.#period, app.paint);
     this.#wantsScroll = Boolean(query.since);
     app.live.onEvent = e => { if (e.name === name && recordedKinds.includes(e.kind)) this.#events++; };
   }
@@ -82,7 +82,7 @@ export class Timeline {
   #setPeriod(period) {
     window.history.replaceState(null, '', address(`lock/${encodeURIComponent(this.#name)}`, period.query));
     [this.#period, this.#history, this.#failure, this.#loadedVersion, this.#narrowedTo] = [period, null, null, '', 0];
-    this.#behind = undefined;
+    this.#blamedToken = undefined;
     this.close();
     if (this.#nextRefresh < Infinity) this.#nextRefresh = 0;
     this.#app.paint();
@@ -141,7 +141,7 @@ export class Timeline {
       if (period !== this.#period) return;
       this.#history = history;
       this.#narrowedTo = history.from > start ? history.from : 0;
-      this.#layout = layOut(history, now, blamedHold(history.entries, this.#behind, period));
+      this.#layout = layOut(history, now, blamedHold(history.entries, this.#blamedToken));
       this.#selected ||= this.#layout.bars.find(bar => bar.isBlamed)?.id ?? '';
       [this.#failure, this.#loadedVersion, this.#asOf] = [null, version, now];
     } catch (error) {
@@ -259,16 +259,8 @@ function segments(bar) {
 /** Removes the process ID from an owner in the clients' default form, HOST:PID. @type {(owner: string) => string} */
 const hostOf = owner => owner.replace(/(?<=.):\d+$/, '');
 
-/** Returns the hold of a host, or of a workload such as audit-*, that covers the most of a period. @type {(entries: Entry[], behind: ?string, period: Period) => ?Entry} */
-function blamedHold(entries, behind, period) {
-  if (!behind) return null;
-  /** @type {(name: string) => boolean} */
-  const matches = name => behind.endsWith('*') ? name.startsWith(behind.slice(0, -1)) : name === behind;
-  /** @type {(hold: Entry) => number} */
-  const overlap = ({ grantedAt, endedAt }) => Math.min(Date.parse(endedAt) || Infinity, period.end) - Math.max(Date.parse(grantedAt), period.start(serverNow()));
-  const holds = entries.filter(e => e.token > 0 && !e.holdAtLeast && matches(hostOf(e.owner) || e.principal));
-  return holds.sort((a, b) => overlap(b) - overlap(a))[0];
-}
+/** A minimum hold time has the token of its grant, but is no hold. @type {(entries: Entry[], token?: string) => ?Entry} */
+const blamedHold = (entries, token) => entries.find(e => e.token > 0 && !e.holdAtLeast && String(e.token) === token);
 
 /** row has the lock's figures, once the server has sent them. @type {(hold: Bar, row?: import('./profile.js').Row) => Content} */
 function describeBlame(hold, row) {

@@ -91,10 +91,10 @@ func TestContentionWithFakeServer(t *testing.T) {
 			gaps: [{since, counted: 7}]}))) && !view.render().querySelector('.missing')`, "true"},
 		{"too low", "return tick(0, result({rows: [row('a')], total: row('', {tooLow: true})}))", "figures are too low"},
 		{"standbys", "return tick(0, result({total: row('', {standbys: 12})}))", "12 standbys"},
-		{"shared blame", `const worst = {lock: 'a', since, until}, workloads = [{name: 'checkout', waited: '0.7s'}];
+		{"shared blame", `const worst = {lock: 'a', since, until, token: 7}, workloads = [{name: 'checkout', waited: '0.7s'}];
 			await tick(0, result({rows: [row('a', {worst, workloads, sharedBy: 41, noHolder: '1s'})]}));
 			const cell = view.render().querySelector('td.behind');
-			return [cell.textContent, decodeURIComponent(cell.querySelector('a').hash).split('&').at(-1)]`, "41 holders 90%,behind=*"},
+			return [cell.textContent, decodeURIComponent(cell.querySelector('a').hash).split('&').at(-1)]`, "41 holders 90%,token=7"},
 		{"workload", "return tick(0, result({rows: [row('a', {holders: [{name: 'db-0', waited: '1s'}], " +
 			"workloads: [{name: 'audit-*', waited: '8.4s'}]})]}))", "audit-* 84%"},
 		{"main lock", `return tick(0, result({rows: [row('a/', {isPrefix: true, worst: {lock: 'a/1', since, until},
@@ -104,10 +104,10 @@ func TestContentionWithFakeServer(t *testing.T) {
 		{"minor lock", `return /Mostly on/.test(await tick(0, result({rows: [row('a/', {isPrefix: true, worst: {lock: 'a/1', since, until},
 			locks: [{name: 'a/1', waited: '0.9s'}]})]})))`, "false"},
 		{"other rows", "return tick(0, result({rows: [...'abcdefg'].map(name => row(name)), total: row('', {waited: '70s'})}))", "Other rows waited 10s"},
-		{"worst moment", `const worst = {lock: 'a/1', since, until: '2026-01-01T00:00:02.0005Z'}, workloads = [{name: 'audit-*', waited: '9s'}];
+		{"worst moment", `const worst = {lock: 'a/1', since, until: '2026-01-01T00:00:02.0005Z', token: 7}, workloads = [{name: 'audit-*', waited: '9s'}];
 			await tick(0, result({rows: [row('a/', {isPrefix: true, worst, workloads}), row('a/1', {worst, workloads})]}));
 			const links = [...view.render().querySelectorAll('.profile a')].map(a => decodeURIComponent(a.hash)).slice(1);
-			return [links.length, ...new Set(links)]`, "3,#/lock/a/1?since=2026-01-01T00:00:00.000Z&until=2026-01-01T00:00:02.001Z&behind=audit-*"},
+			return [links.length, ...new Set(links)]`, "3,#/lock/a/1?since=2026-01-01T00:00:00.000Z&until=2026-01-01T00:00:02.001Z&token=7"},
 		{"gap", "return tick(0, result({rows: [row('a')], gaps: [{since}]}))", "has a gap"},
 		{"refusals", "return tick(0, result({refusals: [{name: 'job', count: 9, since}]}))", "job (9 since"},
 		{"lock-delay", "return tick(0, result({rows: [row('a', {workloads: [{name: 'web', waited: '1s'}], noHolder: '9s'})]}))", "no holder 90%"},

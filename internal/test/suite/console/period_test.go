@@ -56,13 +56,14 @@ func TestTimelineOfWorstMoment(t *testing.T) {
 		entries = append(entries, fakeEntry{fmt.Sprint("web-", i), 20 * m, 8 * m, 7 * m, nil})
 	}
 	entries = append(entries, fakeEntry{"audit-x7k2p:1", 0, 10 * m, 8 * m, nil})
+	blamedToken := len(entries)
 	f := serveFakeHistory(t, serve(t).ready(), entries, object{"since": fakeNow.Add(-10 * m), "until": fakeNow, "counted": 5})
 	at := func(ago time.Duration) string { return fakeNow.Add(-ago).UTC().Format(time.RFC3339) }
 	n := f.intercept(map[string]http.HandlerFunc{"/v1/locks/contention": func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Date", fakeNow.UTC().Format(http.TimeFormat))
 		json.NewEncoder(w).Encode(object{"rows": []object{{"name": "jobs", "waits": 7}, {"name": "job", "waits": 2400}}})
 	}})
-	p := openPage(t, n, fmt.Sprintf("#/lock/job?since=%s&until=%s&behind=audit-*", at(10*m), at(8*m)))
+	p := openPage(t, n, fmt.Sprintf("#/lock/job?since=%s&until=%s&token=%d", at(10*m), at(8*m), blamedToken))
 	p.waitForText("audit-x7k2p:1 held the lock for 2m, and 2,400 requests waited")
 	p.assertTrue("document.querySelector('.details').textContent.startsWith('audit-x7k2p:1')")
 	p.assertTrue("[...document.querySelectorAll('.owner')].some(e => e.textContent === 'audit-x7k2p')")
@@ -80,6 +81,40 @@ func TestTimelineOfSlowHistory(t *testing.T) {
 		json.NewEncoder(w).Encode(page)
 	}})
 	openPage(t, n, "#/lock/job").bars("^alice")
+}
+
+// TestEqualFieldsSelectOneInstant starts from a period with milliseconds, as a link to a worst moment has.
+func TestEqualFieldsSelectOneInstant(t *testing.T) {
+	f := serveFakeHistory(t, serve(t).ready(), []fakeEntry{{owner: "alice", granted: time.Hour}})
+	at := func(ago time.Duration) string {
+		return fakeNow.Truncate(time.Second).Add(400*time.Millisecond - ago).UTC().Format(time.RFC3339Nano)
+	}
+	const copyField = `(({elements}) => {
+		elements.%[1]s.value = elements.%[2]s.value;
+		return elements.%[1]s.dispatchEvent(new Event('change'));
+	})(document.querySelector('.period'))`
+	for edited, other := range map[string]string{"since": "until", "until": "since"} {
+		p := openPage(t, f.node, "#/lock/job?since="+at(2*time.Minute)+"&until="+at(time.Minute))
+		p.waitForText("Holds and waits since ")
+		p.waitFor(fmt.Sprintf(copyField, edited, other))
+		p.waitForText("Holds and waits at ")
+	}
+}
+
+func TestPeriodWithTypedOffset(t *testing.T) {
+	p := openPage(t, serve(t, "--data-dir", t.TempDir()).ready(), "#/cluster")
+	const script = `import('./console/period.js').then(({Period}) => new Period(Object.fromEntries(new URLSearchParams('since=%s'))).since)`
+	for typed, want := range map[string]string{
+		"2025-03-12T09:00:00+01:00":   "2025-03-12T08:00:00Z",
+		"2025-03-12T09:00:00.5+01:00": "2025-03-12T08:00:00.500Z",
+		"2025-03-12T09:00+05:30":      "2025-03-12T03:30:00Z",
+		"2025-03-12T09:00:00-01:00":   "2025-03-12T10:00:00Z",
+		"2025-03-12 09:00Z":           "2025-03-12T09:00:00Z",
+	} {
+		if got := get(p, chromedp.Evaluate[string](fmt.Sprintf(script, typed), chromedp.EvalAwaitPromise)); got != want {
+			t.Errorf("since=%s selects %s, want %s", typed, got, want)
+		}
+	}
 }
 
 func TestPeriodOfOneInstant(t *testing.T) {
