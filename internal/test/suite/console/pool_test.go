@@ -86,13 +86,13 @@ func TestCloseAndOpenSlot(t *testing.T) {
 	p.submit(map[string]string{"duration": "9d", "reason": "edited"})
 	p.waitForMatch(".closures li", "^slot ipohne .*: edited")
 	p.do(click("#confirmation .undo"))
-	p.waitForMatch("#confirmation", "^Restored the earlier closure of phones: slot ipohne closed by anonymous for another ")
-	p.waitForMatch(".closures li", "^slot ipohne closed by anonymous for another ")
+	p.waitForMatch("#confirmation", "^Restored the earlier closure of phones: slot ipohne closed by console-\\w+ for another ")
+	p.waitForMatch(".closures li", "^slot ipohne closed by console-\\w+ for another ")
 	p.do(click(".closures li:nth-child(2) button"))
 	p.waitForAll("dialog h2", "Open slot ipohne of phones")
 	p.checkAccessibility("the dialog that opens a slot")
 	p.submit(nil)
-	p.waitForText("closure of slot ipohne by anonymous ended by anonymous")
+	p.waitForMatch(".events li", `closure of slot ipohne by console-\w+ ended by anonymous`)
 
 	p.do(click(closeSlotButton))
 	p.submit(map[string]string{"slot": "iphone"})
@@ -127,5 +127,41 @@ func TestCloseSlotIsOfferedOnlyForPoolsAndSemaphores(t *testing.T) {
 	p.do(click(closeSlotButton))
 	p.waitForText("Slot number, from 0 to 3")
 	p.submit(map[string]string{"slot": "0"})
-	p.waitForMatch(".closures li", "^slot 0 closed by anonymous")
+	p.waitForMatch(".closures li", "^slot 0 closed by console-")
+}
+
+// TestViewsBlameHolderOfListedSlot gives one host two holds. The older one covers more time, but blocks nobody.
+func TestViewsBlameHolderOfListedSlot(t *testing.T) {
+	n := serve(t, "--data-dir", t.TempDir()).ready()
+	n.call("locks/acquire", phoneJob("ann:1", "iphone"), "")
+	n.call("locks/acquire", phoneJob("bob:1", "galaxy"), "")
+	n.call("locks/acquire", phoneJob("bob:2", "pixel7"), "")
+	n.enqueue(phoneJob("eve:1", "pixel7"))
+	p := openPage(t, n, "#/overview")
+	p.waitForAll(".profile td.behind", "bob 100%")
+	p.do(click(".profile td.behind a"))
+	p.waitForText("The worst moment: bob:2 has held")
+	p.waitForMatch(".details", "^bob:2, .*slot pixel7")
+	p.bars(`^eve:1, .* for bob:2 \(token \d+\)\.$`)
+}
+
+func TestLongestWaitNamesHoldersOfSlots(t *testing.T) {
+	var many []string
+	for i := range 17 { // one more than the API lists
+		many = append(many, fmt.Sprint("s", i))
+	}
+	n := serve(t).ready()
+	for name, wanted := range map[string][]string{"one": {"s1"}, "two": {"s1", "s2"}, "five": many[:5], "cut": many, "closed": {"spare"}} {
+		for _, slot := range append([]string{"other"}, many...) {
+			n.call("locks/acquire", object{"names": []string{name}, "ttl": "1h", "owner": "on-" + slot, "slots": []string{slot}}, "")
+		}
+		n.call("locks/close", object{"name": name, "slot": "spare", "duration": "1h"}, "")
+		n.enqueue(object{"names": []string{name}, "slots": wanted})
+	}
+	p := openPage(t, n, "#/overview")
+	for name, want := range map[string]string{
+		"one": "on-s1", "two": "on-s1, on-s2", "five": "on-s0, on-s1, on-s2 and 2 more", "cut": "on-other and 17 more", "closed": "on-other and 17 more",
+	} {
+		p.waitForMatch(".ranking li", "^"+name+".*; held by "+want+";")
+	}
 }
