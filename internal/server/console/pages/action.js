@@ -6,24 +6,46 @@ import { change, read } from './api.js';
 
 const retryTime = 30_000, retryPause = 500; // ms
 
-/**
- * Sends a request until the server says what became of it. The request must be safe to repeat.
- * @type {(call: string, values: object) => Promise<any>}
- */
-export async function perform(call, values) {
+/** @type {(error: import('./api.js').Failure) => boolean} */
+const isUnanswered = error => error.retryable && error.status !== 429 && error.reason !== 'LEVEL_TOO_LOW';
+
+/** Repeats a request until the server answers it, or retryTime has passed. @type {(send: () => Promise<any>) => Promise<any>} */
+async function retry(send) {
   for (const end = performance.now() + retryTime; ;) {
     try {
-      return await change(call, values);
+      return await send();
     } catch (error) {
-      if (error.reason === 'NOT_OWNER') error.message += ', so you need the force verb for every lock that this would end';
-      if (!error.retryable || error.status === 429 || error.reason === 'LEVEL_TOO_LOW') throw error;
-      if (performance.now() > end) throw new Error(`the outcome is unknown, because ${error.message}; it is safe to try again`, { cause: error });
+      if (!isUnanswered(error) || performance.now() > end) throw error;
     }
     await new Promise(resolve => setTimeout(resolve, retryPause));
   }
 }
 
-/** Returns a lock after an action, or null if the server does not say in time. @type {(name: string) => Promise<any>} */
+/**
+ * Sends a request until the server says what became of it. The request must be safe to repeat.
+ * @type {(call: string, values: object) => Promise<any>}
+ */
+export async function perform(call, values) {
+  try {
+    return await retry(() => change(call, values));
+  } catch (error) {
+    if (isUnanswered(error)) throw new Error(`the outcome is unknown, because ${error.message}; it is safe to try again`, { cause: error });
+    if (error.reason === 'NOT_OWNER') error.message += ', so you need the force verb for every lock that this would end';
+    throw error;
+  }
+}
+
+/** Returns a lock that an action depends on. It waits as long as perform does, and then throws. @type {(name: string) => Promise<any>} */
+export async function checkLock(name) {
+  try {
+    const { lock } = await retry(() => read('locks/get', { name }));
+    return lock;
+  } catch (error) {
+    throw new Error(`nothing was changed, because the lock could not be checked: ${error.message}`, { cause: error });
+  }
+}
+
+/** Returns a lock after an action, or null if the server does not say in time. Null is no all clear. @type {(name: string) => Promise<any>} */
 export const readLock = name => read('locks/get', { name }, AbortSignal.timeout(1_000)).then(({ lock }) => lock, () => null);
 
 /** Whether the server lets the caller end a principal's holds and leases without the force verb. @type {(app: Caller, principal: string) => boolean} */

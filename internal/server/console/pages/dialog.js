@@ -3,6 +3,7 @@
 import { dismissConfirmation, showConfirmation } from './confirmation.js';
 import { bdi, h, render, visible } from './dom.js';
 import { rememberFocus } from './focus.js';
+import { durationPattern } from './format.js';
 import { facts } from './views.js';
 
 /** @import { Confirmation } from './confirmation.js' */
@@ -20,6 +21,12 @@ function choiceField(name, label, choices) {
   const select = h('select', { name, onchange: update }, ['', ...choices].map(choice => h('option', { value: choice }, visible(choice))), other);
   update();
   return [field(label, select), otherField];
+}
+
+/** Returns an error's message, with a refused duration as it was typed, because the server sees only its value. @type {(error: any, values: object) => string} */
+function messageOf({ message, problem }, values) {
+  const typed = values[problem?.field];
+  return durationPattern.test(typed ?? '') ? message.replace(/(?<=, got )[\w.µ]+$/, typed) : message;
 }
 
 /**
@@ -49,14 +56,15 @@ export function openDialog({ title, target, text, fields = [], type, action, des
       e.preventDefault();
       setRunning(true);
       errorText.textContent = '';
+      const values = Object.fromEntries(new FormData(e.target));
       try {
-        const values = Object.fromEntries(new FormData(e.target));
         const result = await run(values);
         close();
         if (done) showConfirmation(await done(values, result));
       } catch (error) {
-        if (!box.open) showConfirmation({ text: [title, ': ', error.message], kind: 'failed' });
-        render(errorText, error.message);
+        const message = messageOf(error, values);
+        if (!box.open) showConfirmation({ text: [title, ': ', message], kind: 'failed' });
+        render(errorText, message);
         setRunning(false);
         if (!box.contains(document.activeElement)) submit.focus(); // a disabled button loses the focus
       }

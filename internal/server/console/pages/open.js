@@ -37,25 +37,40 @@ export function askOpen(app, { name, closures }, closure) {
 }
 
 /**
- * Ends only that closure, even if the browser or the user repeats the request. A repetition finds it gone, which is no failure.
+ * Ends only that closure, even if the browser or the user repeats the request. A repetition finds it gone, which causes a warning.
  * @type {(app: Caller, name: string, closure: Closure, reason: string, by?: string) => Promise<Confirmation>}
  */
 export async function endClosure(app, name, closure, reason, by = app.principal) {
-  const slot = slotLabel(closure.slot), what = [kindOf(closure), ' of ', subjectText(name, slot)];
+  const slot = slotLabel(closure.slot);
   const opened = await perform('locks/open', { name, slot, by, reason, since: closure.since }).catch(error => {
     if (error.reason !== 'NOT_CLOSED') throw error;
   });
-  const result = opened ? ['Ended the ', what, '.'] : ['That ', what, ' has ended.'];
-  const lock = await readLock(name);
+  if (!opened) return describeNothingEnded(name, closure);
+  const result = ['Ended the ', kindOf(closure), ' of ', subjectText(name, slot), '.'];
+  if (opened.closures.length) return { text: [result, staysClosedText(opened.closures, opened.opensAt)], kind: 'warning' };
+  const lock = await readLock(name); // the response names neither a lock-delay nor a grace period
   if (!lock) return { text: result };
-  const obstacle = describeObstacle(lock, slot, opened?.opensAt);
+  const obstacle = describeObstacle(lock, slot);
   return obstacle ? { text: [result, obstacle], kind: 'warning' } : { text: [result, ' It is now open.'] };
 }
 
-/** Says what still blocks a lock or slot, other than a holder. @type {(lock: any, slot: string, opensAt?: string) => unknown} */
-function describeObstacle(lock, slot, opensAt) {
+/** @type {(name: string, closure: Closure) => Promise<Confirmation>} */
+async function describeNothingEnded(name, closure) {
+  const slot = slotLabel(closure.slot);
+  const otherCause = closure.minHold ? ', or a closure must be ended first.' : ' or been replaced.';
+  const result = ['That ', kindOf(closure), ' of ', subjectText(name, slot), ' has already ended', otherCause];
+  const lock = await readLock(name);
+  if (!lock) return { text: [result, ' It may still be closed, so check the page.'], kind: 'warning' };
+  return { text: [result, describeObstacle(lock, slot) || ' It is now open.'], kind: 'warning' };
+}
+
+/** @type {(closures: Closure[], opensAt?: string) => unknown} */
+const staysClosedText = (closures, opensAt) => [' It stays closed', opensAt && [' until ', localTime(opensAt)], ': ', closuresText(closures), '.'];
+
+/** Says what still blocks a lock or slot, other than a holder. @type {(lock: any, slot: string) => unknown} */
+function describeObstacle(lock, slot) {
   const left = withSlot(lock.closures, slot);
-  if (left.length) return [' It stays closed', opensAt && [' until ', localTime(opensAt)], ': ', closuresText(left), '.'];
+  if (left.length) return staysClosedText(left);
   if (lock.allSlotsClosed) return [' All its slots stay closed: ', closuresText(lock.closures), '.'];
   if (lock.grace) return ` It is still ${graceText(lock)}.`;
   const delay = milliseconds(lock.delayRemaining);

@@ -9,7 +9,7 @@ import { ownerFacts } from './views.js';
 /**
  * @import { Caller } from './action.js'
  * @typedef {{leaseId: number, owner: string, principal: string, holds: {token: number, locks: {name: string}[]}[], holdCount: number,
- *   waitingFor: string[], lacksForce: boolean}} Lease
+ *   waitingFor: string[], waitingCount: number, lacksForce: boolean}} Lease
  */
 
 /** Returns the button, or else names the missing right. names are the held locks. @type {(app: Caller, lease: Lease, names: string[]) => Node} */
@@ -26,6 +26,12 @@ function missingLock(app, lease, names) {
   return barred ? bdi(barred) : lease.lacksForce && 'another lock of the lease, which is not listed here';
 }
 
+/** Names the locks that a lease waits for, or returns false. @type {(lease: Lease) => unknown} */
+function describePositions({ waitingFor, waitingCount }) {
+  if (!waitingCount) return false;
+  return [plural(waitingCount, 'queue position'), waitingFor.length > 0 && [': ', nameList(waitingFor, waitingCount)]];
+}
+
 /** @type {(app: Caller, lease: Lease, names: string[]) => void} */
 function askRevoke(app, lease, names) {
   const { leaseId, holdCount } = lease;
@@ -33,7 +39,9 @@ function askRevoke(app, lease, names) {
   const all = names.length + unlisted;
   const tokens = lease.holds.map(hold => hold.token);
   const highestToken = unlisted ? undefined : Math.max(0, ...tokens);
-  const loss = all ? [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)] : 'all of its queue positions';
+  const locks = all > 0 && [unlisted > 0 && 'at least ', plural(all, 'lock'), ': ', nameList(names, all)];
+  const positions = describePositions(lease);
+  const loss = locks ? [locks, positions && ['. It will also lose ', positions]] : positions || 'the lease';
   openDialog({
     title: `Revoke lease ${leaseId}`, action: 'Revoke', type: String(leaseId), destructive: true,
     target: [...ownerFacts(lease), tokens.length > 0 && [holdCount > 1 ? 'Tokens' : 'Token', nameList(tokens.map(String), holdCount)]],

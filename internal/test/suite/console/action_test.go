@@ -73,7 +73,7 @@ func TestRevokeRefusesWaiterThatGotItsLock(t *testing.T) {
 	p := openPage(t, n, "#/leases?owner=bob")
 	p.do(click("tbody a[href^='#/lease/']"), click("main .danger"))
 	id := get(p, chromedp.Evaluate[string]("location.hash.split('/')[2]"))
-	p.waitForMatch("dialog", "all of its queue positions")
+	p.waitForMatch("dialog", `bob will immediately lose 1 queue position: job\.`)
 	n.call("locks/release", object{"name": "job", "token": hold["token"]}, "")
 	p.confirmByTyping(id, nil)
 	p.waitForMatch("dialog [role=alert]", "was not revoked, because it has been granted a lock")

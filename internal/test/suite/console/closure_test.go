@@ -54,13 +54,13 @@ func TestCloseAndOpenLock(t *testing.T) {
 	p.submit(map[string]string{"duration": "3d", "reason": "weekend freeze"})
 	p.waitForMatch("#confirmation", `^Closed deploy until .*\. This election will get no successor`)
 
-	const closed = `closed by anonymous until .*\d: weekend freeze`
+	const closed = `closed by console-\w+ until .*\d: weekend freeze`
 	p.waitForMatch(".head [role=status]", "^held, exclusive, closed until ")
 	for _, selector := range []string{".closures li", ".queue .why", ".events li"} {
 		p.waitForMatch(selector, closed)
 	}
 	p.waitFor("document.querySelector('.graph .lock').ariaDescription.includes('weekend freeze')")
-	p.bars(`^Closed since .* by anonymous, reason: weekend freeze\. Set for 3d, until .*\d\.$`)
+	p.bars(`^Closed since .* by console-\w+ \(principal anonymous\), reason: weekend freeze\. Set for 3d, until .*\d\.$`)
 	p.assertTrue("!document.body.innerText.includes('minimum hold')")
 	p.checkAccessibility("a closed lock")
 	p.do(click(".cards .danger"))
@@ -76,17 +76,17 @@ func TestCloseAndOpenLock(t *testing.T) {
 	p.goTo("#/lock/deploy")
 	n.call("locks/release", object{"name": "deploy", "token": hold["token"]}, "")
 	p.waitForMatch(".head [role=status]", "^closed until ")
-	p.do(click(closeButton))
-	p.waitForMatch("dialog", "Replacesclosed by anonymous")
+	p.do(click(editButton))
+	p.waitForMatch("dialog", "Replacesclosed by console-")
 	p.waitForForm("^(3d|2d23h),weekend freeze$")
 	p.submit(map[string]string{"duration": "10m", "reason": "almost done"})
-	p.waitForMatch(".closures", `^Closedclosed by anonymous for another \w+: almost done`)
-	p.waitForText("closure by anonymous replaced")
+	p.waitForMatch(".closures", `^Closedclosed by console-\w+ for another \w+: almost done`)
+	p.waitForMatch(".events li", `closure by console-\w+ replaced`)
 	p.do(click(openButton))
 	p.submit(map[string]string{"reason": "thaw"})
 	p.waitForMatch("#confirmation", `^Ended the closure of deploy\. It is now open\.`)
 	p.waitForAll(".cards h3, .closures", "bob")
-	p.waitForText("closure by anonymous ended by anonymous: thaw")
+	p.waitForMatch(".events li", `closure by console-\w+ ended by anonymous: thaw`)
 	p.bars(`reason: almost done\. Set for 10m, .* Ended by anonymous, reason: thaw\.$`)
 
 	n.call("locks/close", object{"name": "deploy", "duration": "100ms", "reason": "blink"}, "")
@@ -127,7 +127,7 @@ func TestClosuresAddUp(t *testing.T) {
 	p.waitForForm("^1h,$")
 	p.submit(nil)
 	p.waitForMatch("#confirmation", `^Closed deploy until [^.]*\. It opens only on [^.]*: closed by maria .*: freeze; closed by omar `)
-	p.waitForMatch(".closures li:nth-child(3)", "^closed by anonymous ")
+	p.waitForMatch(".closures li:nth-child(3)", "^closed by console-")
 	p.checkAccessibility("several closures")
 
 	before := n.closures("deploy")[0]
@@ -153,7 +153,7 @@ func TestClosuresAddUp(t *testing.T) {
 	p.waitForMatch(".closures li:nth-child(2)", "^closed by maria ")
 	p.do(click(".closures li:nth-child(2) button"))
 	p.submit(nil)
-	p.waitForMatch(warning, `^Ended the closure of deploy\. It stays closed until .*: closed by anonymous .*; closed by omar `)
+	p.waitForMatch(warning, `^Ended the closure of deploy\. It stays closed until .*: closed by console-.*; closed by omar `)
 	p.waitForText("closure by maria ended by anonymous")
 }
 
@@ -248,7 +248,7 @@ func TestLostOpenKeepsMinHold(t *testing.T) {
 	p.do(click(openButton))
 	p.waitForMatch("dialog", `Endsclosed by maria .*Staysclosed by ann .*\(minimum hold time\).*The lock still stays closed`)
 	p.submit(nil)
-	p.waitForMatch("#confirmation", `^That closure of job has ended\. It stays closed: closed by ann .*minimum hold time`)
+	p.waitForMatch(warning, `^That closure of job has already ended or been replaced\. It stays closed: closed by ann .*minimum hold time`)
 	p.waitForMatch(".closures", "^Closedclosed by ann ")
 	p.do(click(openButton))
 	p.submit(nil)
