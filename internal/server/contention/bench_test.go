@@ -21,22 +21,27 @@ var holds = flag.Int("holds", 100_000, "the number of holds in BenchmarkProfile"
 // the highest growth of the heap, including garbage.
 func BenchmarkProfile(b *testing.B) {
 	order := func(i int) string { return fmt.Sprintf("orders/%016x", uint64(i)*0x9e3779b97f4a7c15) }
+	hot := func(int) []string { return []string{"orders/hot"} }
+	devices := numbered("device-%d", 100)
 	for _, c := range []struct {
 		name   string
 		active int // the requests that hold or wait at any time
 		locks  func(i int) []string
+		slots  func(i int) []string // nil for exclusive requests
 	}{
-		{"distinct names", 2, func(i int) []string { return []string{order(i / 2)} }},
-		{"one lock with 50000 waiters", 50_000, func(int) []string { return []string{"orders/hot"} }},
+		{"distinct names", 2, func(i int) []string { return []string{order(i / 2)} }, nil},
+		{"one lock with 50000 waiters", 50_000, hot, nil},
+		{"pool with 100 names", 200, hot, func(int) []string { return devices }},
+		{"pool with 100 lists of one name", 200, hot, func(i int) []string { return devices[i%100:][:1] }},
 		{"some requests for two locks", 100, func(i int) []string {
 			if i%10 == 0 {
 				return []string{order(i), "orders/hot"}
 			}
 			return []string{"orders/hot"}
-		}},
+		}, nil},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			p := New(record(b, c.active, c.locks), clockwork.NewRealClock())
+			p := New(record(b, c.active, c.locks, c.slots), clockwork.NewRealClock())
 			request := Request{Query: Query{Prefix: "orders/", Until: math.MaxInt64, Limit: 10}}
 			defer debug.SetGCPercent(debug.SetGCPercent(100))
 			extra := extraHeap(b, p, request)
@@ -51,7 +56,7 @@ func BenchmarkProfile(b *testing.B) {
 	}
 }
 
-func record(b *testing.B, active int, locks func(i int) []string) *history.History {
+func record(b *testing.B, active int, locks, slots func(i int) []string) *history.History {
 	const interval = int64(2 * time.Millisecond)
 	h, m := startHistory(b, 168*time.Hour), machine.New(0)
 	steps := *holds + active
@@ -62,10 +67,16 @@ func record(b *testing.B, active int, locks func(i int) []string) *history.Histo
 			batch.Commands = append(batch.Commands, &machine.Abandon{Request: machine.RequestID(i - active + 1)})
 		}
 		if i < *holds {
-			batch.Commands = append(batch.Commands, &machine.Acquire{
+			request := &machine.Acquire{
 				Request: machine.RequestID(i + 1), Names: locks(i), Mode: machine.Exclusive, Wait: true,
 				TTL: machine.Duration(time.Hour), Owner: fmt.Sprintf("pod-%d:1", i),
-			})
+			}
+			if slots != nil {
+				request.Mode = machine.Shared
+				request.Slots = slots(i)
+				request.Limit = uint32(len(request.Slots))
+			}
+			batch.Commands = append(batch.Commands, request)
 		}
 		if events := m.Apply(batch).Events; len(events) > 0 {
 			h.Applied(events)

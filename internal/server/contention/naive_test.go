@@ -54,6 +54,62 @@ func TestProfileMatchesNaiveComputation(t *testing.T) {
 	}
 }
 
+func TestPoolProfileMatchesNaiveComputation(t *testing.T) {
+	reached := make(map[string]int)
+	for seed := range explore.Seeds(t, 30) {
+		withRig(t, func(r *rig) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			began := now()
+			lists := r.playPoolsRandomly(random)
+			page, err := r.history.Query(r.Context(), history.Query{Until: math.MaxInt64, Limit: 1000})
+			if err != nil || page.More {
+				r.Fatalf("history = %v with more pages %v, want a single page", err, page.More)
+			}
+			request := everything()
+			request.Since = began + random.Int64N(Steps)*tick
+			request.Until = request.Since + 2*Steps*tick
+			n := naive{Query: request.Query, page: page, lists: lists, rows: make(map[string]*naiveRow), reached: reached}
+			n.compute()
+			n.compare(r.T, r.profile(request))
+		})
+	}
+	for _, situation := range []string{"other slots held", "closed", "slots free", "several holders", "open"} {
+		if !explore.Long() && reached[situation] < 10 {
+			t.Errorf("reached %q only %d times", situation, reached[situation])
+		}
+	}
+}
+
+// playPoolsRandomly returns the slot list of each owner that has one.
+func (r *rig) playPoolsRandomly(random *rand.Rand) map[string][]string {
+	var ends []func()
+	lists := make(map[string][]string)
+	for end := now() + 3*Steps*tick; now() < end; time.Sleep(time.Duration(random.Int64N(3) / 2 * tick)) {
+		name := []string{"c:1", "c:2"}[random.IntN(2)]
+		owner := fmt.Sprintf("host%d:%d", random.IntN(5), r.lastRequest)
+		var slots []string
+		for _, i := range random.Perm(6)[:1+random.IntN(3)] {
+			slots = append(slots, fmt.Sprint([]string{"gpu", "GPU"}[random.IntN(2)], i))
+		}
+		switch kind := random.IntN(30); {
+		case len(ends) > random.IntN(40):
+			i := random.IntN(len(ends))
+			ends[i]()
+			ends = slices.Delete(ends, i, i+1)
+		case kind == 0:
+			ends = append(ends, r.acquire(owner, name))
+		case kind == 1:
+			ends = append(ends, r.closeSlot(name, ""))
+		case kind < 5:
+			ends = append(ends, r.closeSlot(name, slots[0]))
+		default:
+			lists[owner] = slots
+			ends = append(ends, r.requestSlots(owner, name, 1+random.IntN(len(slots)), slots...))
+		}
+	}
+	return lists
+}
+
 func (r *rig) playRandomly(random *rand.Rand) {
 	var ends []func()
 	r.acquire("first", "a")() // the history moves its start instead of reporting a gap before its first event
@@ -84,6 +140,7 @@ func (r *rig) playRandomly(random *rand.Rand) {
 type naive struct {
 	Query
 	page    history.Page
+	lists   map[string][]string // the slots that a request lists, by its owner
 	rows    map[string]*naiveRow
 	reached map[string]int
 }
@@ -166,16 +223,45 @@ func (n *naive) addWait(row *naiveRow, e *history.Entry) {
 	}
 	row.Waits++
 	for at := max(e.Start, n.Since); at < min(waitEnd(e), n.Until); at += tick {
-		n.addTick(row, e.Name, at)
+		n.addTick(row, e, at)
 	}
 }
 
-func (n *naive) addTick(row *naiveRow, name string, at int64) {
+// blamedAt returns the holders that an instant of a wait is charged to.
+func (n *naive) blamedAt(wait *history.Entry, at int64) []*history.Entry {
+	all := n.holdersAt(wait.Name, at)
+	list := n.lists[wait.Owner]
+	if list == nil || len(all) == 0 {
+		return all
+	}
+	isListed := func(slot string) bool {
+		return slices.ContainsFunc(list, func(name string) bool { return strings.EqualFold(name, slot) })
+	}
+	own := slices.DeleteFunc(slices.Clone(all), func(h *history.Entry) bool {
+		return h.Mode == machine.Shared && !slices.ContainsFunc(h.SlotNames, isListed)
+	})
+	isClosed := slices.ContainsFunc(n.page.Entries, func(e *history.Entry) bool {
+		isCurrent := e.Closed != nil && e.Name == wait.Name && e.Start <= at && at < endOf(e)
+		return isCurrent && (e.Closed.Closure.Slot == nil || isListed(e.Closed.Closure.Slot.Name))
+	})
+	switch {
+	case len(own) > 0:
+		n.reached["other slots held"] += len(all) - len(own)
+		return own
+	case isClosed:
+		n.reached["closed"]++
+		return nil
+	}
+	n.reached["slots free"]++
+	return all
+}
+
+func (n *naive) addTick(row *naiveRow, wait *history.Entry, at int64) {
 	seconds := time.Duration(tick).Seconds()
 	row.Waited += seconds
-	row.locks[name] += seconds
+	row.locks[wait.Name] += seconds
 	row.ByStep[(at-n.Since)*Steps/(n.Until-n.Since)] += seconds
-	holders := n.holdersAt(name, at)
+	holders := n.blamedAt(wait, at)
 	for _, h := range holders {
 		host, _, _ := strings.Cut(h.Owner, ":")
 		row.holders[host] += seconds / float64(len(holders))

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,7 +15,9 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-var oracleLocks = []string{"a", "a/1", "b"}
+const oraclePool = "pool"
+
+var oracleLocks = []string{"a", "a/1", "b", oraclePool}
 
 // oracle keeps the expected history. It ignores events: it compares the state of each lock before
 // and after every command.
@@ -24,6 +27,7 @@ type oracle struct {
 	machine *machine.Machine
 	entries map[entryID]*Entry
 	open    map[entryID]machine.RequestID
+	lists   map[machine.RequestID][]string
 	events  []machine.Event
 	missing bool // a gap is possible
 }
@@ -41,6 +45,7 @@ func TestHistoryMatchesOracle(t *testing.T) {
 			o := &oracle{
 				rig: r, random: rand.New(rand.NewPCG(seed, 0)), machine: machine.New(0),
 				entries: make(map[entryID]*Entry), open: make(map[entryID]machine.RequestID),
+				lists: make(map[machine.RequestID][]string),
 			}
 			for range 40 {
 				o.run(o.random.IntN(8), true)
@@ -127,6 +132,16 @@ func (o *oracle) command() (_ machine.Command, _ machine.EndCause, by string) {
 		if o.random.IntN(2) == 0 {
 			c.Mode = machine.Shared
 		}
+		if name == oraclePool && o.random.IntN(8) > 0 {
+			for _, i := range o.random.Perm(3)[:1+o.random.IntN(2)] {
+				c.Slots = append(c.Slots, fmt.Sprint([]string{"gpu", "GPU"}[o.random.IntN(2)], i))
+			}
+			c.Mode = machine.Shared
+			c.Limit = uint32(len(c.Slots))
+			c.Permits = 1 + o.random.Uint32N(c.Limit)
+			o.lists[c.Request] = c.Slots
+			return c, 0, ""
+		}
 		if name != "b" && o.random.IntN(4) == 0 {
 			c.Names = append(c.Names, "b")
 		}
@@ -147,7 +162,7 @@ func (o *oracle) command() (_ machine.Command, _ machine.EndCause, by string) {
 // observe updates the entries of a lock from its state.
 func (o *oracle) observe(name string, cause machine.EndCause, by string) {
 	lock, _ := o.machine.Lock(name)
-	var lastEnded *Entry
+	var ended []*Entry
 	for id, request := range o.open {
 		if _, active := o.machine.Find("", id.lease, request); id.name != name || active {
 			continue
@@ -156,10 +171,11 @@ func (o *oracle) observe(name string, cause machine.EndCause, by string) {
 		e.End, e.Cause, e.By = now(), cause, by
 		e.ByPrincipal = map[machine.EndCause]string{machine.EndReleased: e.Principal, machine.EndForceReleased: "operator", machine.EndRevoked: "operator"}[cause]
 		delete(o.open, id)
-		if e.Token != 0 && (lastEnded == nil || e.Token > lastEnded.Token) {
-			lastEnded = e
+		if e.Token != 0 {
+			ended = append(ended, e)
 		}
 	}
+	slices.SortFunc(ended, func(a, b *Entry) int { return cmp.Compare(b.Token, a.Token) })
 	entry := func(lease machine.LeaseID, request machine.RequestID, owner, principal string, mode machine.Mode) *Entry {
 		id := entryID{name, lease}
 		if o.entries[id] == nil {
@@ -167,21 +183,43 @@ func (o *oracle) observe(name string, cause machine.EndCause, by string) {
 		}
 		return o.entries[id]
 	}
-	var holders []Holder
+	var holds []*Entry
 	for _, h := range lock.Holders {
 		e := entry(h.Lease, h.Request, h.Owner, h.Principal, h.Mode)
 		if e.Token == 0 {
-			if e.Token, e.Granted = h.Token, now(); lastEnded != nil && !slices.Contains(e.WaitedFor, lastEnded.Holder) {
-				e.WaitedFor = append(e.WaitedFor, lastEnded.Holder)
+			e.Token, e.Granted = h.Token, now()
+			e.Slots, e.SlotNames = h.Slots, h.SlotNames
+			e.listed = o.lists[h.Request]
+			e.listLength = len(e.listed)
+			if last := holdersOfSlots(ended, e.listed); last != nil && !slices.Contains(e.WaitedFor, last[0]) {
+				e.WaitedFor = append(e.WaitedFor, last[0])
 			}
 		}
-		holders = append(holders, e.Holder)
+		holds = append(holds, e)
 	}
 	for _, w := range lock.Waiters {
 		if e := entry(w.Lease, w.Request, w.Owner, w.Principal, w.Mode); !e.Queued {
-			e.Queued, e.couldDeclare, e.WaitedFor = true, true, slices.Clone(holders[:min(len(holders), maxWaitedFor)])
+			e.listed = o.lists[w.Request]
+			holders := holdersOfSlots(holds, e.listed)
+			if holders == nil {
+				holders = holdersOfSlots(holds, nil)
+			}
+			e.Queued, e.couldDeclare, e.WaitedFor = true, true, holders[:min(len(holders), maxWaitedFor)]
 		}
 	}
+}
+
+// holdersOfSlots returns the holders that block a request with a slot list, or all of them if the list is nil.
+func holdersOfSlots(holds []*Entry, listed []string) (holders []Holder) {
+	isListed := func(slot string) bool {
+		return slices.ContainsFunc(listed, func(name string) bool { return strings.EqualFold(name, slot) })
+	}
+	for _, e := range holds {
+		if listed == nil || e.SlotNames == nil || slices.ContainsFunc(e.SlotNames, isListed) {
+			holders = append(holders, e.Holder)
+		}
+	}
+	return holders
 }
 
 // check compares the history with the oracle's entries, and returns it.
@@ -218,6 +256,7 @@ func matches(got, want Entry, inGap func(stamp int64) bool) bool {
 		want.End, want.EndUnknown, want.Cause, want.By, want.ByPrincipal = got.End, true, 0, "", ""
 		if got.Token == 0 && inGap(want.Granted) {
 			want.Token, want.Granted = 0, 0
+			want.Slots, want.SlotNames = nil, nil
 		}
 	}
 	if got.order&foundInView != 0 && !got.Queued {
@@ -228,6 +267,10 @@ func matches(got, want Entry, inGap func(stamp int64) bool) bool {
 			return false
 		}
 		want.WaitedFor = got.WaitedFor
+		want.listLength = got.listLength
+		if got.listed == nil {
+			want.listed = nil
+		}
 	}
 	if len(got.WaitedFor)+len(want.WaitedFor) == 0 {
 		want.WaitedFor = nil
@@ -279,6 +322,12 @@ func (o *oracle) checkEvents() {
 		if e.Revision >= oldest && len(e.Locks) > 0 {
 			e.Own, e.Waited, e.Elsewhere, e.Request, e.TTL = false, false, false, 0, 0 // watches do not report these
 			e.Unused, e.Since = false, 0
+			hasNames := e.Kind == machine.EventGranted && e.Options.SlotNamesOf(0) != nil
+			if hasNames {
+				e.Options = &machine.Options{SlotNames: e.Options.SlotNames}
+			} else {
+				e.Options = nil
+			}
 			want = append(want, e)
 		}
 	}
