@@ -32,7 +32,7 @@ func Message() Style { return Style{Text: strconv.Quote} }
 
 // Closer names a closure's operator or a minimum hold time's owner, without escaping it. It is "" if that is unknown.
 func Closer(by, principal string) string {
-	if principal == "anonymous" {
+	if principal == "anonymous" || principal == by {
 		principal = ""
 	}
 	if by != "" && principal != "" {

@@ -15,6 +15,7 @@ func TestWording(t *testing.T) {
 	for _, test := range []struct{ got, want string }{
 		{terminal.Phrase(cracked), "slot pixel7 closed by dana (token:ops) until 09:00 (cracked)"},
 		{terminal.Phrase(Closure{Principal: "anonymous", Until: until}), "closed until 09:00"},
+		{terminal.Phrase(Closure{By: "token:alice", Principal: "token:alice", Until: until}), "closed by token:alice until 09:00"},
 		{terminal.Phrase(minHold), "closed for another 1m0s by the minimum hold time of the grant to cron"},
 		{quoted.Phrase(cracked), `slot "pixel7" closed by "dana (token:ops)" until 2030-01-02T09:00:00Z ("cracked")`},
 		{quoted.Phrase(Closure{MinHold: true, Until: until}), "closed until 2030-01-02T09:00:00Z (minimum hold time)"},

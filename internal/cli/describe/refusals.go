@@ -35,7 +35,7 @@ func refusedClient(r client.Refusals) string {
 	switch {
 	case VisiblePrincipal(r.Principal) == "":
 		return cmp.Or(r.Owner, UnnamedClient)
-	case r.Owner == "":
+	case r.Owner == "" || r.Owner == r.Principal:
 		return r.Principal
 	}
 	return r.Owner + " (" + r.Principal + ")"
