@@ -34,6 +34,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distlock/distlock/internal/duration"
 	"github.com/distlock/distlock/internal/userfile"
 )
 
@@ -113,7 +114,7 @@ func (o Options) now() time.Time {
 
 func (o Options) checkTTL() error {
 	if o.TTL != 0 && (o.TTL < MinTTL || o.TTL > MaxTTL) {
-		return errorf(ErrInvalid, "the certificate lifetime must be between 1m and 36500d, got %v", o.TTL)
+		return errorf(ErrInvalid, "the certificate lifetime must be between 1m and 36500d, got %s", duration.Format(o.TTL))
 	}
 	return nil
 }

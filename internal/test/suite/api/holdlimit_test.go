@@ -97,7 +97,7 @@ func TestPolicyLimitsHoldsOnEveryPath(t *testing.T) {
 				{prefixes: "deploy/", asked: 5 * time.Second, want: 5 * time.Second},
 				{prefixes: "other/ deploy/ short/", aware: true, want: 10 * time.Second},
 				{prefixes: "short/", code: codes.FailedPrecondition, message: "the policy limits this hold to 10s"},
-				{prefixes: "other/ deploy/", asked: time.Hour, code: codes.InvalidArgument, message: `hold_at_most: must be at most 1m0s for the prefix "deploy/"`},
+				{prefixes: "other/ deploy/", asked: time.Hour, code: codes.InvalidArgument, message: `hold_at_most: must be at most 1m for the prefix "deploy/"`},
 			} {
 				req := &pb.AcquireRequest{Ttl: rig.Span(30 * time.Second), Mode: pb.Mode_MODE_SHARED, Limit: 3, Permits: 2, HoldLimits: c.aware}
 				for _, prefix := range strings.Fields(c.prefixes) {
