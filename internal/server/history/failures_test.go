@@ -178,6 +178,20 @@ func TestCountedSuccessEndsFailure(t *testing.T) {
 	})
 }
 
+func TestLatestKeepsExclusiveHoldBehindSharedOnes(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.run("job", "release")
+		for _, owner := range []string{"reader1", "reader2"} {
+			r.pass(time.Minute)
+			c := r.request(owner, "job")
+			c.Mode = machine.Shared
+			hold := r.apply(c).Results[0].Hold
+			r.apply(&machine.Release{Caller: c.Caller, Name: "job", Token: hold.Token, Outcome: &machine.WorkOutcome{Succeeded: true}})
+			r.checkFiltered("after "+owner, Query{Filter: Latest, Name: "job"}, "job=release job="+owner)
+		}
+	})
+}
+
 func TestLatestHolds(t *testing.T) {
 	withRig(t, func(c *Config) { c.MaxAge = time.Hour }, func(r *rig) {
 		for _, step := range []struct{ how, want string }{

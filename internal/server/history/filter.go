@@ -3,6 +3,8 @@ package history
 import (
 	"bytes"
 	"slices"
+
+	"github.com/distlock/distlock/lease/machine"
 )
 
 // Filter selects a few entries instead of all. The values are those of the API.
@@ -11,7 +13,7 @@ type Filter int32
 const (
 	// Failed selects the last failed or lost hold of each lock that has not recovered.
 	Failed Filter = 1
-	// Latest selects one lock's last hold, its last success, and its entry under Failed.
+	// Latest selects one lock's last hold, its last exclusive hold, its last success, and its entry under Failed.
 	Latest Filter = 2
 	// Locks selects each lock's most recent hold, ended or not, or else its most recent wait.
 	Locks Filter = 3
@@ -76,25 +78,31 @@ func (s *search) scanFailures(fn func(key, value []byte) (bool, error)) (err err
 	return err
 }
 
-// addLatest adds a lock's last hold and its last success to a page.
+// addLatest adds a lock's last hold, its last exclusive hold and its last success to a page.
 func (s *search) addLatest(page *Page) error {
-	examined, hasHold := 0, false
+	var examined int
+	var hasHold, hasExclusive, hasSuccess bool
 	err := s.eachNewestFirst(func(e *Entry) (more bool) {
 		if e.End < s.Since {
 			return false
 		}
 		succeeded := e.Outcome != nil && e.Outcome.Succeeded
-		isWanted := succeeded || (e.Token != 0 && !hasHold)
+		isHold := e.Token != 0
+		isExclusive := isHold && e.Mode == machine.Exclusive
+		isWanted := (isHold && !hasHold) || (isExclusive && !hasExclusive) || (succeeded && !hasSuccess)
 		if isWanted && !slices.ContainsFunc(page.Entries, func(other *Entry) bool { return other.Token == e.Token }) {
 			page.Entries = append(page.Entries, e)
 		}
-		hasHold = hasHold || isWanted
+		hasHold = hasHold || isHold
+		hasExclusive = hasExclusive || isExclusive
+		hasSuccess = hasSuccess || succeeded
 		examined++
 		isCut := examined == maxLatest || (hasHold && s.timeLimit.step())
 		if isCut {
 			page.Since = max(page.Since, e.End)
 		}
-		return !succeeded && !isCut
+		isComplete := hasSuccess && hasExclusive
+		return !isComplete && !isCut
 	})
 	slices.SortFunc(page.Entries, func(a, b *Entry) int { return bytes.Compare(a.position(), b.position()) })
 	return err

@@ -302,7 +302,7 @@ func TestSlowGrantsHaveAPeak(t *testing.T) {
 	}
 }
 
-// TestJobPageShowsVerdict follows a job through a success and a canceled run, which a shared hold then hides in the history.
+// TestJobPageShowsVerdict follows a job through a success and a canceled run, whose card stays after shared holds.
 func TestJobPageShowsVerdict(t *testing.T) {
 	n := serve(t, "--data-dir", t.TempDir(), "--expectations", expectationsFile(t, "- {lock: jobs/backup, never-fails: true}\n")).ready()
 	n.waitForRecording()
@@ -314,10 +314,12 @@ func TestJobPageShowsVerdict(t *testing.T) {
 	p.waitForMatch(".outcomes", `unmet.*its last run, by canceled:1, .*Last outcomenone reported.*by canceled:1Last success`)
 	p.checkAccessibility("an unmet job")
 
-	hold := n.call("locks/acquire", object{"names": []string{"jobs/backup"}, "ttl": "1h", "mode": "shared"}, "")["hold"].(object)
-	n.call("locks/release", object{"name": "jobs/backup", "token": hold["token"]}, "")
-	p.do(chromedp.Reload())
-	p.waitForMatch(".outcomes", `unmet.*by canceled:1.*Last success`)
+	for _, outcome := range []object{nil, {"succeeded": true}} {
+		hold := n.take("jobs/backup", object{"ttl": "1h", "mode": "shared"})
+		n.call("locks/release", object{"name": "jobs/backup", "token": hold["token"], "outcome": outcome}, "")
+		p.do(chromedp.Reload())
+		p.waitForMatch(".outcomes", `unmet.*Last outcomenone reported.*by canceled:1Last success`)
+	}
 	p.assertTrue("!document.querySelector('.outcomes .mark.held')")
 }
 

@@ -19,3 +19,17 @@ func TestReplacingWaiters(t *testing.T) {
 	p.waitForText("wait replaced by v3")
 	p.waitForAll(".queue b", "plain")
 }
+
+func TestReplacedRunNamesItsSuccessor(t *testing.T) {
+	n := serve(t, "--data-dir", t.TempDir(), "--expectations", expectationsFile(t, "- {lock: jobs/backup, never-fails: true}\n")).ready()
+	n.waitForRecording()
+	token := n.hold("jobs/backup", "v1")
+	n.enqueue(object{"names": []string{"jobs/backup"}, "owner": "v2", "replace": object{"within": "1h"}})
+	n.call("locks/release", object{"name": "jobs/backup", "token": token}, "")
+	const reason = `its last run, by v1, was replaced by v2 and ended \w+ ago without an outcome$`
+	p := openPage(t, n, "")
+	p.waitForMatch("td.reason", reason)
+	p.do(click(unmetNames))
+	p.waitForMatch(".outcomes dd", reason)
+	p.waitForMatch(".outcomes", "Last outcomenone, released after a recall by v2")
+}
