@@ -11,7 +11,8 @@ func (m *Machine) noteRetry(a *acquisition) {
 		return
 	}
 	n := m.note(a.token)
-	n.lease, n.retried = a.lease, true
+	n.lease = a.lease
+	n.retried = true
 	m.notes.Set(a.token, n)
 }
 
