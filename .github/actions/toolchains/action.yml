@@ -15,7 +15,7 @@ runs:
       with:
         distribution: temurin
         java-version: 25
-    - uses: stCarolas/setup-maven@v5
+    - uses: stCarolas/setup-maven@v5.1
       with:
         maven-version: 3.10.3
     - uses: mamba-org/setup-micromamba@v3
