@@ -35,24 +35,40 @@ func TestRecord(t *testing.T) {
 	if *record == "" {
 		return
 	}
-	level := build.Since(*record)[0].Level
-	recordServer(t, *record, func(r *recorder, dir string) {
-		r.fill(filepath.Join(dir, "data", "snapshots"))
-		if level >= featurelevel.Recalls {
-			r.fillNewer()
-		}
-		if level >= featurelevel.HoldLimits {
-			r.fillHoldLimits()
-		}
-		if level >= featurelevel.MinHolds {
-			r.fillMinHolds()
-		}
-		if level >= featurelevel.Unused {
-			r.fillUnused()
-		}
-		r.backUp(filepath.Join(dir, "backup"))
+	t.Run("directory", func(t *testing.T) {
+		t.Parallel()
+		recordServer(t, *record, func(r *recorder, dir string) {
+			r.fillRecent("snapshot/")
+			r.fill(filepath.Join(dir, "data", "snapshots"))
+			r.fillByLevel("tail/")
+			r.backUp(filepath.Join(dir, "backup"))
+		})
 	})
-	recordServer(t, *record+logSuffix, func(r *recorder, _ string) { r.fillLog() })
+	t.Run("log", func(t *testing.T) {
+		t.Parallel()
+		recordServer(t, *record+logSuffix, func(r *recorder, _ string) {
+			r.fillByLevel("log/")
+			r.fillLog()
+		})
+	})
+}
+
+// fillByLevel creates the state that only some releases support, as far as this one does.
+func (r *recorder) fillByLevel(prefix string) {
+	if r.level >= featurelevel.Recalls {
+		r.fillNewer()
+	}
+	if r.level >= featurelevel.HoldLimits {
+		r.fillHoldLimits()
+	}
+	if r.level >= featurelevel.MinHolds {
+		r.fillMinHolds()
+	}
+	if r.level >= featurelevel.Unused {
+		r.fillUnused()
+	}
+	r.fillRecent(prefix)
+	r.fillShortLived()
 }
 
 // recordServer starts the release, lets fill create its state, and packs its directory and reported state into an archive.
@@ -67,7 +83,8 @@ func recordServer(t *testing.T, archive string, fill func(r *recorder, dir strin
 	if *record != build.First {
 		args = append(args, "--http-address", "none")
 	}
-	server := exec.CommandContext(t.Context(), build.Release(t, *record), args...)
+	binary := build.Release(t, *record)
+	server := exec.CommandContext(t.Context(), binary, args...)
 	server.Stderr = os.Stderr
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
@@ -79,6 +96,11 @@ func recordServer(t *testing.T, archive string, fill func(r *recorder, dir strin
 	r.check(os.WriteFile(filepath.Join(made, "state.json"), state, 0o600))
 	server.Process.Kill() // a clean shutdown would change the state
 	server.Wait()
+	if r.level >= build.Since(firstReplayed)[0].Level {
+		copied := filepath.Join(t.TempDir(), "data") // opening a directory may change it
+		run(t, ".", "cp", "-Rp", filepath.Join(made, "data"), copied)
+		run(t, ".", binary, "cluster", "backup", filepath.Join(made, replayedFile), "--data-dir", copied)
+	}
 	pack(t, made, filepath.Join("testdata", archive+".tar.gz"))
 }
 
@@ -90,11 +112,15 @@ type recorder struct {
 	conn    *grpc.ClientConn
 	locks   pb.LockServiceClient
 	leases  pb.LeaseServiceClient
+	level   uint32
 	request uint64
 }
 
 func newRecorder(t *testing.T, conn *grpc.ClientConn) *recorder {
-	return &recorder{t: t, ctx: t.Context(), conn: conn, locks: pb.NewLockServiceClient(conn), leases: pb.NewLeaseServiceClient(conn), request: 1000}
+	return &recorder{
+		t: t, ctx: t.Context(), conn: conn, locks: pb.NewLockServiceClient(conn), leases: pb.NewLeaseServiceClient(conn),
+		level: build.Since(*record)[0].Level, request: 1000,
+	}
 }
 
 func (r *recorder) check(err error) {
@@ -121,16 +147,17 @@ func (r *recorder) hold(req *pb.AcquireRequest) *pb.Hold {
 // wait sends a request and returns once it is queued for its first lock.
 func (r *recorder) wait(req *pb.AcquireRequest) {
 	r.t.Helper()
-	waiters := func() int32 {
-		got, err := r.locks.Get(r.ctx, &pb.GetRequest{Name: req.GetNames()[0]})
-		r.check(err)
-		return got.GetLock().GetWaiterCount()
-	}
+	r.waitWith(r.ctx, req)
+}
+
+// waitWith is like wait, with a call that ends with ctx.
+func (r *recorder) waitWith(ctx context.Context, req *pb.AcquireRequest) {
+	r.t.Helper()
+	name := req.GetNames()[0]
 	req.WaitForever = true
-	before := waiters()
-	go r.locks.Acquire(r.ctx, req)
-	for waiters() == before {
-	}
+	before := r.lock(name).GetWaiterCount()
+	go r.locks.Acquire(ctx, req)
+	r.await(req.GetOwner()+" to queue for "+name, func() bool { return r.lock(name).GetWaiterCount() != before })
 }
 
 func names(list ...string) *pb.AcquireRequest { return &pb.AcquireRequest{Names: list} }
