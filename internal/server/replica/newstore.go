@@ -41,7 +41,7 @@ func (l *levelRaiser) createStore(n note) error {
 		l.life.sleep(l.cfg.ElectionTimeout) // each attempt adds a barrier to the log
 		return err
 	}
-	n.Level, n.StartsAbove = max(n.Level, machine.LevelHighLeases), tokenCeiling(now)
+	n.StartsAbove = tokenCeiling(now)
 	n.LeaseIDsAbove = machine.LeaseIDsAbove(n.StartsAbove)
 	if err := l.writeNote(n); err != nil {
 		return err
@@ -52,7 +52,7 @@ func (l *levelRaiser) createStore(n note) error {
 
 // isTooOld reports whether a member of a new cluster would not understand its first note, and logs that once.
 func (b *bootstrap) isTooOld(id raft.ServerID, level uint32) bool {
-	if !b.cfg.ClockTokens || machine.Level(level) >= machine.LevelHighLeases {
+	if !b.cfg.ClockTokens || machine.Level(level) >= b.cfg.minLevel {
 		return false
 	}
 	if _, warned := b.reportedOld.LoadOrStore(id, true); !warned {

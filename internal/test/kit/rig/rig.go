@@ -89,17 +89,12 @@ func StoreFromOne(t *testing.T) (dir string) {
 // at the first level.
 func (r *Server) AwaitNewestLevel() *Server {
 	r.T.Helper()
-	return r.awaitLevel(machine.NewestLevel)
-}
-
-func (r *Server) awaitLevel(level machine.Level) *Server {
-	r.T.Helper()
 	for until := time.Now().Add(time.Minute); ; time.Sleep(2 * time.Millisecond) {
 		s, err := r.Cluster().Status(Soon(r.T), &pb.StatusRequest{})
 		switch {
 		case err != nil && status.Code(err) != codes.Unavailable: // a new single-member cluster needs a second to elect its leader
 			r.T.Fatal(err)
-		case machine.Level(s.GetLevel()) == level:
+		case machine.Level(s.GetLevel()) == machine.NewestLevel:
 			return r
 		case time.Now().After(until):
 			r.T.Fatalf("level %d", s.GetLevel())

@@ -36,8 +36,7 @@ type lab struct {
 	workers   sync.WaitGroup
 }
 
-// startLab starts jobs of the release and of this build. The lists of this build differ, but keep the closed device in its
-// position, because a level below 18 finds it in a hashed list by number.
+// startLab starts jobs of the release and of this build. Their lists differ, and move the closed device.
 func startLab(t *testing.T, endpoints []string, old string) *lab {
 	l := &lab{t: t, endpoints: endpoints, old: old, dir: t.TempDir()}
 	t.Cleanup(l.stop)
@@ -45,9 +44,10 @@ func startLab(t *testing.T, endpoints []string, old string) *lab {
 		l.run(old, "lock", "close", pool, "--slot", prefix+"closed", "--slots", deviceList(pool, "closed,a,b"), "--for", "1h")
 	}
 	l.addWorkers(old, "closed,a,b")
-	l.addWorkers(old, "closed,a,b")
+	l.addWorkers(old, "a,closed,b")
 	l.addWorkers(process.Binary, "closed,a,b")
-	l.addWorkers(process.Binary, "closed,b,c,a")
+	l.addWorkers(process.Binary, "c,closed,a")
+	l.addWorkers(process.Binary, "b")
 	return l
 }
 
@@ -97,12 +97,4 @@ func (l *lab) finish() {
 
 func (l *lab) workload() workload {
 	return workload{name: "jobs on devices", progress: func() int { return int(l.jobs.Load()) }, finish: l.finish}
-}
-
-// shiftLists adds workers whose lists move the closed device, and lets all workers compete for a while.
-func (l *lab) shiftLists() {
-	l.addWorkers(process.Binary, "c,closed,a")
-	l.addWorkers(process.Binary, "b")
-	want := l.jobs.Load() + 40
-	process.Await(l.t, "jobs with shifted lists", func() bool { return l.jobs.Load() >= want })
 }
