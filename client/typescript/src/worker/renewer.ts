@@ -13,6 +13,10 @@ const MAX_BATCH = 10_000;
 /** For how long without a leader renewals are retried quickly, and how quickly. */
 const ELECTION_TIME = 150;
 const ELECTION_PAUSE = 40;
+/** The longest that a renewal waits for others to join its batch while no batch is in flight. */
+const MAX_GATHER_DELAY = 100;
+/** The extra delay with one batch in flight. */
+const BACKLOG_DELAY = 4;
 
 /** A recall or, with holdLimit, the approaching end of a maximum hold time. */
 export interface RecallEntry extends Recall {
@@ -70,6 +74,20 @@ interface Results {
   requests: unknown[];
 }
 
+/** Returns how long a renewal waits for others to join its batch. That costs its lease at most 0.5% of the TTL. */
+function gatherDelay(ttl: number): number {
+  return Math.min(ttl / 200, MAX_GATHER_DELAY);
+}
+
+/**
+ * Returns the extra wait that makes batches larger and fewer while the server is slow, because each may occupy a connection.
+ * The square keeps it negligible for a healthy server, and steep for a backlog: 4 ms with one batch in flight, and 400 ms with ten.
+ * The cap is an eighth of the ttl / 3 between two renewals, so a delayed renewal still has most of the TTL for retries.
+ */
+function backlogDelay(inFlight: number, ttl: number): number {
+  return Math.min(BACKLOG_DELAY * inFlight ** 2, ttl / 24);
+}
+
 /** Combines renewals that are due at about the same time into one request. Callers pace their own retries. */
 export class Renewer {
   readonly #servers: Servers;
@@ -105,8 +123,7 @@ export class Renewer {
   #enqueue(key: Key, ttl: number, urgent: boolean, cluster?: Cluster): Promise<Renewal<unknown>> {
     const servers = this.#servers;
     if (this.#watch.leave(servers.current, now(), ttl)) servers.failed(servers.current, new Transient("no response"));
-    // Batches grow while the server is slow, because each may occupy a connection.
-    const delay = (urgent ? 0 : Math.min(ttl / 200, 100)) + Math.min(4 * this.#inFlight ** 2, ttl / 24);
+    const delay = (urgent ? 0 : gatherDelay(ttl)) + backlogDelay(this.#inFlight, ttl);
     if (now() + delay < this.#flushAt) {
       this.#flushAt = now() + delay;
       clearTimeout(this.#timer);
@@ -138,14 +155,17 @@ export class Renewer {
     }
     this.#queue.clear();
     this.#flushAt = Infinity;
-    // The stream may be stuck behind other operations, so an overdue renewal takes another route.
+    // The stream may be stuck behind other operations, so a renewal takes another route after half of the timeout.
     const unary = now() - oldest > servers.circumstances.timeout / 2;
     if (now() - oldest > this.#allowedDelay()) current.closeIdle(oldest);
     const size = !unary && servers.isStreaming ? MAX_STREAMED_IDS : MAX_BATCH;
     while (due.length > 0) void this.#send(due.splice(0, size), unary);
   }
 
-  /** How long a renewal may take before the idle connections are suspect. A health check proves nothing about them, because it uses only one. */
+  /**
+   * How long a renewal may take before the idle connections are suspect. A health check proves nothing about them, because it uses only one.
+   * Three times the last latency spares the connections to a server that is merely slow. A fifth of the TTL leaves time to open new ones.
+   */
   #allowedDelay(): number {
     const { timeout, shortestTtl } = this.#servers.circumstances;
     return Math.max(timeout, Math.min(3 * this.#latency, shortestTtl / 5));
@@ -173,7 +193,8 @@ export class Renewer {
   async #call(batch: Entry[], fields: object, unary: boolean): Promise<Reply<Results>> {
     const { cluster, endpoints } = this.#servers;
     for (;;) {
-      const [endpoint, sent] = [endpoints.current, now()];
+      const endpoint = endpoints.current;
+      const sent = now();
       this.#watch.sent(endpoint, sent);
       for (const entry of batch) {
         const earlier = this.#unanswered.get(entry.key);

@@ -69,15 +69,28 @@ final class Renewer {
     }
 
     private void scheduleFlush(long ttl, boolean urgent) {
-        long delay = urgent ? 0 : Math.min(ttl / 200, MAX_DELAY);
-        // Batches grow while the server is slow, so that it gets fewer calls.
-        long time = session.now() + delay + Math.min(BACKLOG_DELAY * inFlight * inFlight, ttl / 24);
+        long delay = urgent ? 0 : gatherDelay(ttl);
+        long time = session.now() + delay + backlogDelay(ttl);
         if (leases.size() + requests.size() >= MAX_BATCH) {
             flush();
         } else if (time < flushAt) {
             flushAt = time;
             alarm.set(time);
         }
+    }
+
+    /** Returns how long a renewal waits for others to join its batch. That costs its lease at most 0.5% of the TTL. */
+    private static long gatherDelay(long ttl) {
+        return Math.min(ttl / 200, MAX_DELAY);
+    }
+
+    /**
+     * Returns the extra wait that makes batches larger while the server is slow, so that it gets fewer calls.
+     * The square keeps it negligible for a healthy server, and steep for a backlog: 4 ms with one batch in flight, and 400 ms with ten.
+     * The cap is an eighth of the ttl / 3 between two renewals, so a delayed renewal still has most of the TTL for retries.
+     */
+    private long backlogDelay(long ttl) {
+        return Math.min(BACKLOG_DELAY * inFlight * inFlight, ttl / 24);
     }
 
     @SuppressWarnings("FutureReturnValueIgnored")
