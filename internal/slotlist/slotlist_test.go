@@ -23,3 +23,12 @@ func TestNames(t *testing.T) {
 		}
 	}
 }
+
+func TestLongListIsHashed(t *testing.T) {
+	long := strings.Repeat("x", 5000)
+	a := Value([]string{long, "a"})
+	b := Value([]string{long, "b"})
+	if a == b || len(a) != len("sha256:")+64 {
+		t.Errorf("slot lists = %.80q and %.80q, want two different hashes", a, b)
+	}
+}

@@ -3,8 +3,6 @@ package acquire
 import (
 	"strings"
 	"testing"
-
-	"github.com/distlock/distlock/internal/slotlist"
 )
 
 func TestLikelySlotMistake(t *testing.T) {
@@ -29,13 +27,5 @@ func TestLikelySlotMistake(t *testing.T) {
 		if got != want {
 			t.Errorf("advice for %q = %q, want %q", list, got, want)
 		}
-	}
-}
-
-func TestLongSlotListIsHashed(t *testing.T) {
-	long := strings.Repeat("x", 5000)
-	a, b := slotlist.Value([]string{long, "a"}), slotlist.Value([]string{long, "b"})
-	if a == b || len(a) != len("sha256:")+64 {
-		t.Errorf("slot lists = %.80q and %.80q, want two different hashes", a, b)
 	}
 }
