@@ -60,7 +60,7 @@ func (r *recorder) open(req *pb.OpenRequest) {
 	r.check(err)
 }
 
-// await polls the release's server, which runs on the real clock.
+// await polls the release's server, which runs on the real clock. Each poll waits for a response.
 func (r *recorder) await(what string, isDone func() bool) {
 	r.t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -68,7 +68,6 @@ func (r *recorder) await(what string, isDone func() bool) {
 		if time.Now().After(deadline) {
 			r.t.Fatalf("timed out waiting for %s", what)
 		}
-		time.Sleep(10 * time.Millisecond)
 	}
 }
 
