@@ -93,7 +93,7 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
     monkeypatch.setattr(signal, "signal", lambda *_: None)  # keep this process's handlers
     defined: dict[str, Any] = {}
     with serve() as endpoint, distlock.Client(endpoint, timeout=600) as client:
-        for program in programs("docs/python.md") + programs("client/python/README.md"):
+        for program in programs("docs/python.md") + programs("client/python/README.md") + programs("README.md"):
             # Each program has its own globals. One that does not import the package continues the page's first example.
             names: dict[str, Any] = {} if "import distlock" in program else {"distlock": distlock, "client": client}
             exec(program, names)  # noqa: S102
@@ -102,6 +102,7 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
         defined["scheduler"].shutdown()
     output = capsys.readouterr().out
     assert output.count("working with token") == 3
+    assert "holding token" in output
     for text in ("running with token", "leading with token", "no leader"):
         assert text in output
 
