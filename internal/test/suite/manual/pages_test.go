@@ -184,6 +184,33 @@ func TestLinksResolve(t *testing.T) {
 	}
 }
 
+// TestManualLinksToDesignsOnlyForAuthors keeps the facts that users need out of the design pages. A page for users
+// may link only to the rules for clients and guards, in a sentence that addresses their authors.
+func TestManualLinksToDesignsOnlyForAuthors(t *testing.T) {
+	designLink := regexp.MustCompile(`[\w./-]*DESIGN\.md`)
+	linkForAuthors := regexp.MustCompile(`To write (a|your own) (client|guard)\b[^.]*\]\((\.\./)*(proto|fence)/DESIGN\.md`)
+	allowed := 0
+	for file, text := range pages(t) {
+		if !isForUsers(file) {
+			continue
+		}
+		allowed += len(linkForAuthors.FindAllString(text, -1))
+		for _, link := range designLink.FindAllString(linkForAuthors.ReplaceAllString(text, ""), -1) {
+			t.Errorf("%s sends users to %s; state the fact in the manual instead", file, link)
+		}
+	}
+	if allowed == 0 {
+		t.Error("no link for authors of clients and guards was found")
+	}
+}
+
+// isForUsers reports whether a document is the README, the changelog or a page of the manual.
+func isForUsers(file string) bool {
+	path := strings.TrimPrefix(file, repository+"/")
+	isInManual := strings.HasPrefix(path, "docs/") && !strings.HasPrefix(path, "docs/dev/")
+	return isInManual || path == "README.md" || path == "CHANGELOG.md"
+}
+
 // pages returns the contents of the repository's Markdown documents, by path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
