@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/distlock/distlock/internal/test/kit/testenv"
 )
 
 // Distlock builds this tree's binary with the given build tags, copies it to dir, and returns the
@@ -98,6 +100,7 @@ func run(dir, name string, args ...string) (string, error) {
 	// Keep the flags and the cgo setting of go test, so that its compiled packages are reused.
 	// GOGC saves a third of the go command's time.
 	cmd.Env = append(os.Environ(), "GOGC=400")
+	cmd.Env = append(cmd.Env, testenv.Proxies()...)
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", cmd, err, &stderr)

@@ -52,6 +52,7 @@ import (
 
 	"github.com/distlock/distlock/internal/test/kit/build"
 	"github.com/distlock/distlock/internal/test/kit/proctest"
+	"github.com/distlock/distlock/internal/test/kit/testenv"
 )
 
 var rewrite = flag.Bool("rewrite", false, "replace the output shown in the docs with the actual output")
@@ -153,6 +154,7 @@ func buildPrograms() error {
 	}
 	cmd := exec.Command("go", append([]string{"build", "-overlay", file, "-o", binaries + "/"}, args...)...)
 	cmd.Dir = repository
+	cmd.Env = append(cmd.Environ(), testenv.Proxies()...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, out)
 	}

@@ -1,0 +1,5 @@
+package bench
+
+import "github.com/distlock/distlock/internal/test/kit/testenv"
+
+func init() { testenv.Clean() }

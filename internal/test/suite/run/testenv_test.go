@@ -1,0 +1,7 @@
+//go:build full && linux
+
+package run
+
+import "github.com/distlock/distlock/internal/test/kit/testenv"
+
+func init() { testenv.Clean() }
