@@ -25,7 +25,7 @@ func TestPublish(t *testing.T) {
 		{Workers: 64, Results: []bench.Result{{What: "Redis, no fsync", Peer: "redis://a:2", PerSecond: 54321, OfEcho: 54, OfDistlock: 4.4}}},
 	}}
 	const ms = time.Millisecond
-	clusters := clusterReport{About: "a test", Secure: true, Systems: []string{"distlock", "ZooKeeper"}, Rows: []row{
+	clusters := clusterReport{About: "a test", Systems: []string{"distlock", "ZooKeeper"}, Rows: []row{
 		{Title: "Fresh locks", Samples: [][]sample{
 			{{3000, 1 * ms, 9 * ms}, {1000, 2 * ms, 7 * ms}, {1500, 6 * ms, 4 * ms}},
 			{{4000, 1 * ms, 2 * ms}, {2000, 2 * ms, 4 * ms}},
@@ -49,7 +49,7 @@ func TestPublish(t *testing.T) {
 		if err := errors.Join(publish(c, dir), publish(clusters, dir), publish(faulty, dir)); err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(publish(clusterReport{Systems: []string{"distlock"}}, dir), publish(languageReport{}, dir), publish(arrivalReport{}, dir)); err != nil {
+		if err := errors.Join(publish(languageReport{}, dir), publish(arrivalReport{}, dir)); err != nil {
 			t.Fatal(err)
 		}
 		var text []byte

@@ -18,8 +18,8 @@
 // ones have finished (an open loop), and compete for a few locks. In each round, all clients get the same schedule.
 //
 // The cluster comparison runs three members each of distlock, etcd and ZooKeeper with their default durable
-// settings. distlock has the security of docs/production.md, and etcd has TLS and authentication. ZooKeeper has neither, and
-// the plaintext comparison turns them off for all systems. Package slowdisk delays every fsync and fdatasync, as network storage would.
+// settings. distlock has the security of docs/production.md, and etcd has TLS and authentication. ZooKeeper has neither.
+// Package slowdisk delays every fsync and fdatasync, as network storage would.
 // Each system is warmed up, and then the systems take turns in every round. Clients connect to the leader, and create their sessions
 // (leases) before the clock starts. The workers share up to eight clients. The operations are:
 //
@@ -146,7 +146,7 @@ func parseFlags() *options {
 		kinds:        holderKinds,
 		ttls:         survivalTTLs,
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, plaintext, single, languages, arrivals, faults, crash, survival, crowd or capacity")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, arrivals, faults, crash, survival, crowd or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
@@ -161,7 +161,7 @@ func parseFlags() *options {
 	flag.IntVar(&o.members, "members", 3, "members per cluster: 1 or 3")
 	flag.IntVar(&o.rounds, "rounds", 5, "number of rounds")
 	flag.IntVar(&o.connections, "connections", 8, "maximum client connections that the workers share for grants")
-	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync in the cluster, plaintext and language comparisons")
+	flag.DurationVar(&o.syncDelay, "sync-delay", 2*time.Millisecond, "delay added to every sync in the cluster and language comparisons")
 	flag.BoolVar(&o.follower, "follower", false, "connect to a follower instead of the leader; distlock then uses unary calls")
 	flag.StringVar(&o.zooKeeperClassPath, "zookeeper", "/usr/share/java/zookeeper.jar", "Java class `path` of ZooKeeper")
 	flag.IntVar(&o.holders, "holders", 3000, "number of holders in the crowd")
@@ -243,8 +243,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "plaintext", "single", "languages", "arrivals", "faults", "crash", "survival", "crowd", "capacity"}, o.only):
-		return errors.New("-only must be cluster, plaintext, single, languages, arrivals, faults, crash, survival, crowd or capacity")
+	case !slices.Contains([]string{"", "cluster", "single", "languages", "arrivals", "faults", "crash", "survival", "crowd", "capacity"}, o.only):
+		return errors.New("-only must be cluster, single, languages, arrivals, faults, crash, survival, crowd or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -298,7 +298,6 @@ func compare(ctx context.Context, o *options) error {
 		run  func() error
 	}{
 		{"cluster", func() error { return produce(ctx, o, "cluster", measureSecureClusters) }},
-		{"plaintext", func() error { return produce(ctx, o, "plaintext", measurePlaintextClusters) }},
 		{"single", func() error { return produce(ctx, o, "single", measureSingle) }},
 		{"languages", func() error { return produce(ctx, o, "languages", measureLanguages) }},
 		{"arrivals", func() error { return produce(ctx, o, "arrivals", measureArrivals) }},

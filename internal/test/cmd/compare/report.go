@@ -12,7 +12,6 @@ type clusterReport struct {
 	About   string   `json:"about"` // the machine, the setup and the versions
 	Systems []string `json:"systems"`
 	Rows    []row    `json:"rows"`
-	Secure  bool     `json:"secure"` // with TLS and authentication, as the manual shows it
 }
 
 // row is one measurement of all systems.
@@ -75,9 +74,6 @@ func (c clusterReport) table() string {
 }
 
 func (c clusterReport) figure() figure {
-	if !c.Secure {
-		return figure{marker: "<!-- made by make compare: plaintext -->"}
-	}
 	f := figure{
 		file:        "cluster.svg",
 		marker:      "<!-- made by make compare: cluster -->",

@@ -28,10 +28,6 @@ func measureSecureClusters(ctx context.Context, o *options) (clusterReport, erro
 	return measureClusters(ctx, o, t)
 }
 
-func measurePlaintextClusters(ctx context.Context, o *options) (clusterReport, error) {
-	return measureClusters(ctx, o, transport{})
-}
-
 func measureClusters(ctx context.Context, o *options, t transport) (clusterReport, error) {
 	systems := o.selectedSystems(t)
 	if slices.Contains(o.systems, "etcd") {
@@ -41,9 +37,9 @@ func measureClusters(ctx context.Context, o *options, t transport) (clusterRepor
 	if err != nil {
 		return clusterReport{}, err
 	}
-	r := clusterReport{Systems: names, Secure: t.credentials != ""}
-	r.About = aboutMachine() + ", " + o.aboutClusters(r.Secure) + versions
-	if i := slices.Index(names, "ZooKeeper"); i >= 0 && r.Secure {
+	r := clusterReport{Systems: names}
+	r.About = aboutMachine() + ", " + o.aboutClusters() + versions
+	if i := slices.Index(names, "ZooKeeper"); i >= 0 {
 		names[i] += ", plaintext"
 	}
 	var clusters []*cluster
@@ -96,13 +92,9 @@ func checkSystems(systems []system) (names []string, versions string, err error)
 
 func (o *options) roundDuration() time.Duration { return cmp.Or(o.duration, 3*time.Second) }
 
-func (o *options) aboutClusters(secure bool) string {
-	security := "without TLS or authentication"
-	if secure {
-		security = "with TLS and authentication"
-	}
-	about := fmt.Sprintf("%s %s, %v added to each sync, medians of %s of %v",
-		counted(o.members, "member"), security, o.syncDelay, counted(o.rounds, "round"), o.roundDuration())
+func (o *options) aboutClusters() string {
+	about := fmt.Sprintf("%s with TLS and authentication, %v added to each sync, medians of %s of %v",
+		counted(o.members, "member"), o.syncDelay, counted(o.rounds, "round"), o.roundDuration())
 	if o.follower {
 		about += ", through a follower"
 	}
