@@ -7,11 +7,12 @@ import io.github.distlock.testing.TestServer;
 import java.net.http.WebSocket;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 /** Tests that a replaced HTTP client serves its remaining users, and then ends its thread without a garbage collection. */
@@ -19,9 +20,17 @@ class EndpointTest {
     @AutoClose
     private static final TestServer SERVER = new TestServer();
 
-    private final Set<Thread> earlierThreads = Thread.getAllStackTraces().keySet();
+    private final ThreadGroup threads = new ThreadGroup("endpoint");
     @AutoClose
     private final Endpoint endpoint = new Endpoint(SERVER.url(), new Credentials(null, null, null, null));
+
+    /** A selector thread inherits the group of its creator. That tells it from those of earlier tests' clients, which may still be retrying. */
+    @BeforeEach
+    void startClient() throws Exception {
+        var request = new FutureTask<>(() -> endpoint.exchange("cluster/status", Map.of(), ""));
+        Thread.ofPlatform().group(threads).start(request);
+        request.get();
+    }
 
     @Test
     void unusedClientStopsAtOnce() throws Exception {
@@ -64,8 +73,8 @@ class EndpointTest {
     private Thread replaceClient() throws InterruptedException {
         endpoint.exchange("cluster/status", Map.of(), "");
         List<Thread> selectors = Thread.getAllStackTraces().keySet().stream()
-                .filter(thread -> thread.getName().endsWith("-SelectorManager") && !earlierThreads.contains(thread)).toList();
-        assertEquals(1, selectors.size(), "new selector threads");
+                .filter(thread -> thread.getName().endsWith("-SelectorManager") && threads.equals(thread.getThreadGroup())).toList();
+        assertEquals(1, selectors.size(), "the endpoint's selector threads");
         endpoint.dropIdleConnections();
         return selectors.get(0);
     }
