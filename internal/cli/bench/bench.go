@@ -240,8 +240,9 @@ func (b *bench) newClient() (*client.Client, error) {
 }
 
 // connect returns b.Connections gRPC connections, which close when ctx is done. They default to plaintext.
+// Like the client's, they ignore HTTPS_PROXY.
 func (b *bench) connect(ctx context.Context, address string, opts ...grpc.DialOption) ([]*grpc.ClientConn, error) {
-	opts = append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, opts...)
+	opts = append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy()}, opts...)
 	if b.Dial != nil {
 		opts = append(opts, grpc.WithContextDialer(b.Dial))
 	}

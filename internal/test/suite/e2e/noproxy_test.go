@@ -11,11 +11,17 @@ import (
 	"github.com/distlock/distlock/internal/test/kit/process"
 )
 
-// TestClientIgnoresWebProxy checks that the client ignores HTTPS_PROXY. That variable is meant for
+// TestClientIgnoresWebProxy checks that the client and the raw streams of bench ignore HTTPS_PROXY. That variable is meant for
 // web traffic, and plaintext lock requests must not be sent to a proxy.
 func TestClientIgnoresWebProxy(t *testing.T) {
 	t.Parallel()
 	s := process.StartServer(t, "--in-memory")
+	checkIgnoresProxy(t, s, "lock", "ls")
+	checkIgnoresProxy(t, s, "bench", "keepalive", "--no-echo", "--leases", "1", "--connections", "1", "--every", "10ms", "--duration", "50ms")
+}
+
+func checkIgnoresProxy(t *testing.T, s *process.Server, args ...string) {
+	t.Helper()
 	proxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -26,13 +32,14 @@ func TestClientIgnoresWebProxy(t *testing.T) {
 	go func() {
 		defer close(asked)
 		if conn, err := proxy.Accept(); err == nil {
-			t.Error("the client connected to the proxy")
+			t.Errorf("%s connected to the proxy", args[0])
 			conn.Close()
 			stop()
 		}
 	}()
 	_, port, _ := strings.Cut(s.Address, ":")
-	cmd := s.Command(ctx, "lock", "ls", "--timeout", "1h", "--endpoints", "LOCALHOST:"+port) // uppercase, because Go never proxies "localhost" or loopback addresses
+	endpoint := "LOCALHOST:" + port // uppercase, because Go never proxies "localhost" or loopback addresses
+	cmd := s.Command(ctx, append(args, "--timeout", "1h", "--endpoints", endpoint)...)
 	url := "http://" + proxy.Addr().String()
 	cmd.Env = append(cmd.Env, "HTTPS_PROXY="+url, "https_proxy="+url, "HTTP_PROXY="+url, "NO_PROXY=", "no_proxy=")
 	if out, err := cmd.CombinedOutput(); err != nil {
