@@ -119,6 +119,19 @@ async def test_lost_block_reports_a_failure(net: Network, way: str, is_explicit:
     assert {(outcome.succeeded, outcome.detail) for outcome in server.outcomes} == {(False, "lost: overdue")}
 
 
+@pytest.mark.parametrize("ending", ("close", "revoke"))
+@virtual
+async def test_lease_that_ends_before_its_lost_block_is_revoked(net: Network, ending: str) -> None:
+    """The server would record the job as released if the lease were abandoned."""
+    server, client, lease = await start(net, is_explicit=True)
+    with pytest.raises(distlock.LostError):
+        async with lease.lock("job", ttl=TTL, at_most=2).cancelling(False):
+            await asyncio.sleep(2)
+            await (client.close() if ending == "close" else lease.revoke())
+            await asyncio.sleep(0.1)
+            assert server.ended == ["Revoke"]
+
+
 @virtual
 async def test_block_that_an_outage_has_stopped_reports_a_failure(net: Network) -> None:
     server, client, _ = await start(net, is_explicit=False)
