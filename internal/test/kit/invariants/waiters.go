@@ -58,7 +58,8 @@ func WaitLimitsAreKept(h *History) []Violation {
 			continue
 		}
 		expiry := disconnected + time.Duration(float64(s.ttl)*(1+h.Rate))
-		if due := max(min(limit, expiry), s.end.At) + waitLag; s.holdEnd > due && !unsteady.overlaps(since, due) {
+		// A leader that has inherited the waiter allows for the renewals of its predecessor.
+		if due := max(min(limit, expiry), s.end.At) + waitLag; s.holdEnd > due && !unsteady.overlaps(s.queued.At, due) {
 			v.add(s.holdEnd, "the unclaimed grant of request %d lasted %v too long", request, s.holdEnd-due)
 		}
 	}
