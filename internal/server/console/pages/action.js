@@ -23,12 +23,18 @@ async function retry(send) {
 
 /**
  * Sends a request until the server says what became of it. The request must be safe to repeat.
+ * An error's `isRepeated` says that an earlier attempt may have arrived.
  * @type {(call: string, values: object) => Promise<any>}
  */
 export async function perform(call, values) {
+  let attempts = 0;
   try {
-    return await retry(() => change(call, values));
+    return await retry(() => {
+      attempts++;
+      return change(call, values);
+    });
   } catch (error) {
+    error.isRepeated = attempts > 1;
     if (isUnanswered(error)) throw new Error(`the outcome is unknown, because ${error.message}; it is safe to try again`, { cause: error });
     if (error.reason === 'NOT_OWNER') error.message += ', so you need the force verb for every lock that this would end';
     throw error;

@@ -135,6 +135,20 @@ func TestRecallOfEndedHold(t *testing.T) {
 	}
 }
 
+// Without sign-in, everybody's recalls have the same name.
+func TestRecallOfHoldThatAnotherRecallHasEnded(t *testing.T) {
+	n := serve(t).ready()
+	hold := n.take("job", object{"ttl": "1h"})
+	p := openPage(t, n.interceptFirst("/v1/locks/recall", func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		n.try("locks/recall", object{"name": "job", "token": hold["token"], "by": "anonymous"})
+		n.try("locks/release", object{"name": "job", "token": hold["token"]})
+		server.ServeHTTP(w, r)
+	}), "#/lock/job")
+	p.do(click(recallButton))
+	p.submit(nil)
+	p.waitForMatch(warning, `^The hold of ann .* has already ended, so there is nothing left to recall\.`)
+}
+
 func TestRevokeNamesQueuePositions(t *testing.T) {
 	n := serve(t).ready()
 	n.hold("schema", "ann")
