@@ -29,6 +29,8 @@ final class Call implements AutoCloseable {
     /** Whether an attempt may have had an effect. */
     private boolean delivered;
     private long failingSince = LeaseClock.NEVER;
+    /** When to stop retrying at a cluster whose level is too low. */
+    private long levelDeadline = LeaseClock.NEVER;
 
     /** Starts a call with the client's timeout. */
     Call(Session session) {
@@ -123,6 +125,7 @@ final class Call implements AutoCloseable {
                 return new Reply(await(attempt.response), attempt);
             } catch (AttemptFailure e) {
                 lastFailure = e;
+                noteLevel(e, attempt);
                 delivered = deliveredBefore || e.mayHaveTakenEffect(waits);
                 if (e.kind == AttemptFailure.Kind.PERMANENT) {
                     unusable.add(attempt.route);
@@ -150,9 +153,21 @@ final class Call implements AutoCloseable {
             }
             long now = session.now();
             sleep(backoff.nextPause(now, session.servers.roundSize(attempt), waits ? now - attempt.sent : 0));
+            if (session.now() >= levelDeadline && lastFailure != null) {
+                throw new DistlockException(lastFailure.reason(), lastFailure.getMessage());
+            }
             if (session.now() >= deadline) {
                 throw session.servers.timedOut();
             }
+        }
+    }
+
+    /** Even an unlimited wait gives the cluster's level only the client's timeout to rise. */
+    private void noteLevel(AttemptFailure failure, Attempt attempt) {
+        if (!failure.reason().equals("LEVEL_TOO_LOW")) {
+            levelDeadline = LeaseClock.NEVER;
+        } else if (levelDeadline == LeaseClock.NEVER) {
+            levelDeadline = Math.min(deadline, attempt.sent + session.timeout);
         }
     }
 

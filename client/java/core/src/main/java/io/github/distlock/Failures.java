@@ -20,7 +20,7 @@ final class Failures {
     private static final int DEADLINE_EXCEEDED = 4;
     private static final int UNAVAILABLE = 14;
     private static final Set<String> NOT_EXECUTED =
-            Set.of("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER");
+            Set.of("NOT_LEADER", "STOPPING", "LOG_FAILED", "ISSUER_UNAVAILABLE", "LEVEL_TOO_LOW", "CERTIFICATE_EXPIRED", "OTHER_CLUSTER");
     private static final Set<String> INTERRUPTED = Set.of("SUPERSEDED", "CANCELED");
     private static final Set<Integer> PROXY_STATUSES = Set.of(408, 429, 499);
     /** A proxy's objections to the credentials or the size of a request, which no retry overcomes. */
@@ -49,9 +49,6 @@ final class Failures {
         String reason = failure.text("reason");
         String message = failure.text("message");
         long code = failure.number("code");
-        if (reason.equals("LEVEL_TOO_LOW")) { // its code is UNAVAILABLE, but it lasts until somebody upgrades the cluster
-            return refusal(reason, message, failure);
-        }
         boolean notExecuted = NOT_EXECUTED.contains(reason);
         if (notExecuted || code == UNAVAILABLE || code == DEADLINE_EXCEEDED || INTERRUPTED.contains(reason)) {
             var kind = notExecuted ? AttemptFailure.Kind.NOT_EXECUTED : AttemptFailure.Kind.UNKNOWN;
