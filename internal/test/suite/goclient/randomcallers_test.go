@@ -260,7 +260,20 @@ func (k call) acquire() {
 
 func (k call) tryAcquire() { k.use(k.process.TryAcquire(k.ctx, k.name, k.holdOption())) }
 
-func (k call) acquireUnderLease() { k.use(k.process.lease.Acquire(k.ctx, k.name, k.holdOption())) }
+func (k call) acquireUnderLease() {
+	l, err := k.process.lease.Acquire(k.ctx, k.name, k.holdOption())
+	if !k.reportsBreak(err) {
+		k.use(l, err)
+	}
+}
+
+// reportsBreak reports whether an error is the loss of a hold that the program has broken.
+func (k call) reportsBreak(err error) bool {
+	lost, isLost := errors.AsType[*client.LostError](err)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return isLost && lost.Cause == client.CauseForceReleased && k.broken[lost.Token]
+}
 
 // use works under a lock, and usually releases it.
 func (k call) use(l *client.Lock, err error) {
@@ -305,7 +318,10 @@ func (k call) grant() {
 		return
 	}
 	l, err := lease.Acquire(k.ctx, k.name)
-	if k.check("Lease.Acquire", err, client.ErrNotAcquired); err == nil {
+	if !k.reportsBreak(err) {
+		k.check("Lease.Acquire", err, client.ErrNotAcquired)
+	}
+	if err == nil {
 		k.recordHold(programHold{l, k.process, false})
 	}
 	ctx, cancel := context.WithTimeout(lease.Context(), time.Minute)
