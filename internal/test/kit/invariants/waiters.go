@@ -23,6 +23,7 @@ type waiterStory struct {
 	calls     []Event // Served, in the order of their arrival
 	end       Event   // Left or Granted
 	holdEnd   time.Duration
+	leaseEnd  time.Duration // noLimit if it has not ended; a large lease's waits are removed later, in steps
 	ttl       time.Duration // of its implicit lease; 0 under an explicit one
 	isGivenUp bool          // its client has canceled it
 }
@@ -51,8 +52,9 @@ func WaitLimitsAreKept(h *History) []Violation {
 			disconnected = max(disconnected, call.At)
 		}
 		since := latest[0].Sent
-		if due := max(limit, disconnected) + waitLag; s.end.At > due && !unsteady.overlaps(since, due) {
-			v.add(s.end.At, "disconnected request %d stayed in its queues %v too long", request, s.end.At-due)
+		waitEnd := min(s.end.At, s.leaseEnd)
+		if due := max(limit, disconnected) + waitLag; waitEnd > due && !unsteady.overlaps(since, due) {
+			v.add(waitEnd, "disconnected request %d stayed in its queues %v too long", request, waitEnd-due)
 		}
 		if s.end.Kind != Granted || s.ttl == 0 {
 			continue
@@ -76,6 +78,7 @@ func (h *History) waiterStories() (map[uint64]*waiterStory, periods) {
 		return stories[request]
 	}
 	var unsteady periods
+	leaseEnds := map[uint64]time.Duration{}
 	for _, e := range h.byTime() {
 		switch e.Kind {
 		case Disturbed, Leaderless, Slowed:
@@ -91,12 +94,15 @@ func (h *History) waiterStories() (map[uint64]*waiterStory, periods) {
 			story(e.Request).queued = e
 		case Left, Granted:
 			story(e.Request).end = e
+		case LeaseEnded:
+			leaseEnds[e.Lease] = e.At
 		case HoldEnded:
 			story(e.Request).holdEnd = e.At
 		}
 	}
 	maps.DeleteFunc(stories, func(_ uint64, s *waiterStory) bool { return s.queued.Kind == 0 })
 	for _, s := range stories {
+		s.leaseEnd = cmp.Or(leaseEnds[s.queued.Lease], noLimit)
 		slices.SortStableFunc(s.calls, func(a, b Event) int { return cmp.Compare(a.Sent, b.Sent) })
 	}
 	return stories, unsteady
