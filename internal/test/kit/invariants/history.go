@@ -94,7 +94,7 @@ type Event struct {
 	Handed  bool // the grant comes from a handover, so it may skip the queue
 	Waited  bool // the grant went to a waiter
 	Unused  bool // the hold ended because its grant reached nobody or started no work
-	// Replacing means that the request has joined its queues at the front.
+	// Replacing means that the request has joined its queues at the front or, for Served, that it has asked to.
 	Replacing bool
 	Resumes   uint64 // the expired request whose age a replacing request takes
 	Owner     string // of a grant or a closure

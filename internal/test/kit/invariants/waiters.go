@@ -43,7 +43,7 @@ func WaitLimitsAreKept(h *History) []Violation {
 			v.add(s.end.At, "request %d lost its queue position before its wait limit", request)
 		}
 		latest := s.latestCalls()
-		if latest == nil || s.queued.Replacing {
+		if latest == nil || latest[0].Replacing {
 			continue
 		}
 		var limit, disconnected time.Duration

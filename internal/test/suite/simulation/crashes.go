@@ -41,6 +41,7 @@ func (c *client) beginCall(m *lease.Manager, w *acquisition, wait time.Duration)
 		return func(error) {}
 	}
 	e := invariants.Event{Kind: invariants.Served, Request: w.request, Sent: c.w.time(), Wait: wait, Forever: wait == lease.WaitForever}
+	e.Replacing = w.replace != nil // also if it only queues, because the holder has replaced its owner
 	return func(err error) {
 		if errors.Is(err, lease.ErrDetached) || errors.Is(err, context.Canceled) {
 			e.Cause = invariants.Disconnected
