@@ -15,7 +15,7 @@ import (
 const (
 	holderPrefix = "holder-"
 	// These limits keep new holders from delaying the renewals of the others.
-	joinsPerSecond  = 500
+	joinsPerSecond  = 100
 	concurrentJoins = 64 // in each worker
 )
 
