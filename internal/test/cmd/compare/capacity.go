@@ -38,15 +38,13 @@ func measureCapacities(ctx context.Context, o *options) (capacityReport, error) 
 		return capacityReport{}, err
 	}
 	r := capacityReport{About: aboutMachine() + versions}
-	for _, ttl := range []time.Duration{10 * time.Second, 30 * time.Second} {
-		for _, useTLS := range o.tlsModes {
-			for i, name := range names {
-				row := capacityRow{crowdRow: crowdRow{System: name, TLS: useTLS}, TTL: ttl}
-				if err := row.measure(ctx, *o, i); err != nil {
-					return r, fmt.Errorf("%s: %w", row.title(), err)
-				}
-				r.Rows = append(r.Rows, row)
+	for _, useTLS := range o.tlsModes {
+		for i, name := range names {
+			row := capacityRow{crowdRow: crowdRow{System: name, TLS: useTLS}, TTL: o.ttl}
+			if err := row.measure(ctx, *o, i); err != nil {
+				return r, fmt.Errorf("%s: %w", row.title(), err)
 			}
+			r.Rows = append(r.Rows, row)
 		}
 	}
 	return r, nil
