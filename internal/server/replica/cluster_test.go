@@ -543,6 +543,7 @@ func newGatedCluster(t *testing.T) (*cluster, map[string]*gate) {
 		gates[cfg.NodeID] = g
 		cfg.WrapLog = func(s raft.LogStore) raft.LogStore { g.LogStore = s; return g }
 	})
+	t.Cleanup(synctest.Wait) // lets the released writes finish, because Close does not wait for a disk that has stalled
 	return c, gates
 }
 
