@@ -53,7 +53,8 @@ func measureCapacities(ctx context.Context, o *options) (capacityReport, error) 
 // measure grows one crowd until it loses holders.
 func (c *capacityRow) measure(ctx context.Context, o options, systemIndex int) error {
 	step := capacityStep * int(c.TTL.Seconds())
-	o.ttl, o.holders, o.rounds = c.TTL, maxCrowd, maxCrowd/step
+	o.holders = maxCrowd
+	o.rounds = maxCrowd / step
 	run := &crowdRun{options: &o, row: c.crowdRow}
 	return run.withCluster(ctx, systemIndex, func(ctx context.Context) error {
 		for o.holders = firstStep * step; o.holders <= maxCrowd; o.holders += step {
