@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -11,8 +12,16 @@ import (
 )
 
 // authenticateNew authenticates a call that has just arrived, and counts a failure. Credentials that expire during
-// a call or connection do not count, because healthy clients then reconnect with new ones.
-func (g *gate) authenticateNew(call *call) (caller, error) {
+// a call or connection do not count, because healthy clients then reconnect with new ones. A JWT that the
+// server has not seen before waits for a turn.
+func (g *gate) authenticateNew(ctx context.Context, call *call) (caller, error) {
+	if token, _ := bearerToken(call.headers["authorization"]); g.Authenticator.IsCostly(token) {
+		endTurn, err := g.signatures.Take(ctx)
+		if err != nil {
+			return caller{gate: g, call: call}, err
+		}
+		defer endTurn()
+	}
 	c, err := g.authenticate(call)
 	rejected, ok := errors.AsType[*auth.AuthError](err)
 	if ok && rejected.Reason != auth.CertificateExpired && rejected.Reason != auth.IssuerUnavailable { // the latter is the server's failure

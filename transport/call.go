@@ -137,7 +137,7 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 	if err := ctx.Err(); err != nil { // canceled while waiting for a worker
 		return nil, err
 	}
-	if err := s.admit(c); err != nil {
+	if err := s.admit(ctx, c); err != nil {
 		return nil, err
 	}
 	resp, err := s.forward.unary(ctx, req, info, handler)
@@ -148,8 +148,8 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 }
 
 // admit authenticates a call, and rejects it if it is addressed to another cluster.
-func (s *Server) admit(c *call) (err error) {
-	if c.caller, err = s.gate.authenticateNew(c); err != nil {
+func (s *Server) admit(ctx context.Context, c *call) (err error) {
+	if c.caller, err = s.gate.authenticateNew(ctx, c); err != nil {
 		return c.caller.auditDenial(err)
 	}
 	if !c.conn.peer {
@@ -168,7 +168,7 @@ func (s *Server) interceptStream(srv any, in grpc.ServerStream, info *grpc.Strea
 		return s.rejectOverLimit(c)
 	}
 	if !isPublic(info.FullMethod) {
-		if err := s.admit(c); err != nil {
+		if err := s.admit(in.Context(), c); err != nil {
 			return s.reject(err)
 		}
 	}

@@ -36,6 +36,10 @@ func (s *Server) status() metrics.Status {
 		OldestWait: s.manager.LongestWait(), Watches: load.Watches, Behind: max(load.Watches-s.manager.CaughtUp(), 0),
 		LostAudit: s.access.audit.Failures(), Data: s.data.Load(), Limits: s.limitMetrics(), BatchPauses: s.manager.BatchPauses(),
 	}
+	out.Handshakes = load.Handshakes
+	if s.http.port != nil {
+		out.Handshakes += s.http.port.Handshakes()
+	}
 	for _, i := range s.access.issuers.Status() {
 		out.Issuers = append(out.Issuers, metrics.Issuer{Name: i.Name, Keys: i.Keys, Up: i.Keys > 0 && i.Trouble == ""})
 	}

@@ -55,6 +55,8 @@ type Identity struct {
 // It is safe for concurrent use.
 type Authenticator interface {
 	Authenticate(Credentials) (Identity, error)
+	// IsCostly reports whether authenticating a bearer token would check a signature.
+	IsCostly(token string) bool
 }
 
 // The reasons of an AuthError.
@@ -126,6 +128,9 @@ func (s *Standard) Authenticate(c Credentials) (Identity, error) {
 	}
 	return Identity{Principal: principal, Expires: expires}, nil
 }
+
+// IsCostly implements Authenticator.
+func (s *Standard) IsCostly(token string) bool { return looksLikeJWT(token) && s.jwts.IsCostly(token) }
 
 // authenticateJWT falls back to the token file, which can hold the hash of any text.
 func (s *Standard) authenticateJWT(token string) (Identity, error) {

@@ -9,6 +9,8 @@ import (
 // Verifier resolves a JWT to an identity. Its errors are of type *AuthError.
 type Verifier interface {
 	Verify(token string) (Identity, error)
+	// IsCostly reports whether Verify may have to check the token's signature.
+	IsCostly(token string) bool
 }
 
 // noIssuers is the Verifier of a server without an issuers file.
@@ -17,6 +19,8 @@ type noIssuers struct{}
 func (noIssuers) Verify(string) (Identity, error) {
 	return Identity{}, &AuthError{Reason: TokenUnknown, Check: "issuer", Message: "this server accepts no JWTs: start it with --issuers"}
 }
+
+func (noIssuers) IsCostly(string) bool { return false }
 
 // looksLikeJWT reports whether a token has three parts, of which the first may be base64 of "{".
 func looksLikeJWT(token string) bool {

@@ -1,6 +1,6 @@
 // Package bound limits the resources that one peer can tie up on a server. It provides a limited
 // counter, a listener with a fair connection limit, a way to lend what a listener does not use,
-// and a listener that is fed its connections.
+// a listener that is fed its connections, and a queue in which new clients take turns on the CPUs.
 //
 // `make test-api` also tests it in a whole server.
 package bound

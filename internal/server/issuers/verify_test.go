@@ -144,3 +144,21 @@ func BenchmarkAuthenticate(b *testing.B) {
 		})
 	}
 }
+
+func TestOnlyAnUnverifiedJWTIsCostly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		issuer := jwttest.Start(t)
+		authenticator := auth.NewStandard(nil, clockwork.NewRealClock()).WithJWTs(run(t, issuer.File))
+		jwt := issuer.Key.Sign(t, issuer.Claims("a", inADay(), nil), nil)
+		static, _ := auth.NewToken("ci", inADay())
+		if !authenticator.IsCostly(jwt) {
+			t.Error("a new JWT is not costly")
+		}
+		must(authenticator.Authenticate(auth.Credentials{Token: jwt}))
+		for name, token := range map[string]string{"a verified JWT": jwt, "a static token": static, "no token": ""} {
+			if authenticator.IsCostly(token) {
+				t.Errorf("%s is costly", name)
+			}
+		}
+	})
+}

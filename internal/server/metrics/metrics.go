@@ -33,6 +33,8 @@ type Status struct {
 	OldestWait time.Duration
 	// Watches counts the open watches, and Behind those that have not caught up.
 	Watches, Behind int
+	// Handshakes counts the new client connections that wait for a CPU.
+	Handshakes int
 	// Differing counts the members whose state differs from that of most voters.
 	Differing int
 	// FailedSnapshots counts the snapshots that could not be written.
@@ -248,6 +250,7 @@ func (status statusCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(desc("holds", "Acquisitions that currently hold their locks."), float64(s.Holds))
 	gauge(desc("waiters", "Acquisitions waiting in queues."), float64(s.Waiters))
 	gauge(desc("oldest_waiter_seconds", "How long the oldest waiter has been waiting on this leader."), s.OldestWait.Seconds())
+	gauge(desc("handshakes_waiting", "New client connections that are waiting for a CPU."), float64(s.Handshakes))
 	gauge(desc("watches", "Open watches."), float64(s.Watches))
 	gauge(desc("watches_behind", "Open watches that have not caught up."), float64(s.Behind))
 	gauge(desc("differing_members", "Members whose state differs from that of most voters, as seen by this member."), float64(s.Differing))
