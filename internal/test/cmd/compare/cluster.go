@@ -52,7 +52,8 @@ type member struct {
 type cluster struct {
 	system
 	name      string
-	slowDisks bool // whether syncs can be delayed
+	slowDisks bool  // whether syncs can be delayed
+	cores     cores // unless slowDisks is set
 	members   []member
 	processes []*process       // by member
 	disks     []*slowdisk.Disk // by member, if slowDisks is set
@@ -100,7 +101,7 @@ func (c *cluster) startMember(i int) (*process, error) {
 	if c.slowDisks {
 		return startProcessWith(c.disks[i].Start, args)
 	}
-	return startProcess(args)
+	return startProcessWith(c.cores.start, args)
 }
 
 // delaySyncs sets the time that is added to every member's syncs.

@@ -112,7 +112,7 @@ func (t *crashTrial) start(ctx context.Context, dir string) error {
 	}
 	config := instanceConfig{Setup: t.setup, Addresses: addresses, CAFile: secure.caFile, Credentials: secure.credentials}
 	for range serviceInstances {
-		w, err := startWorker("-crash-instance", config)
+		w, err := startWorker("-crash-instance", config, nil)
 		if err != nil {
 			return err
 		}

@@ -13,9 +13,8 @@ import (
 )
 
 const (
-	holderPrefix = "holder-"
-	// These limits keep new holders from delaying the renewals of the others.
-	joinsPerSecond  = 100
+	holderPrefix    = "holder-"
+	joinsPerSecond  = 500
 	concurrentJoins = 64 // in each worker
 )
 
@@ -35,6 +34,15 @@ type crowd struct {
 	system  crowdSystem
 	holders []holder
 	counter trafficCounter
+
+	mu     sync.Mutex // guards holders and rushed once Rush has been called
+	rushed Census
+}
+
+// Census counts a crowd. It is exported because net/rpc requires that.
+type Census struct {
+	Started, Joined, Lost int
+	LastJoin              time.Duration // since Rush
 }
 
 // none is an unused argument or reply.
@@ -63,13 +71,8 @@ func (c *crowd) Fill(n int, _ *none) error {
 		if !sleep(starting, period*time.Duration(i)/time.Duration(len(added))-time.Since(began)) {
 			break
 		}
-		group.Go(func() error {
-			s, err := c.system.connect(ctx, c.Addresses, c.TTL)
-			if err != nil {
-				return err
-			}
-			added[i] = holder{s, fmt.Sprint(holderPrefix, os.Getpid(), "-", freshName())}
-			_, err = s.acquire(starting, added[i].lock)
+		group.Go(func() (err error) {
+			added[i], err = c.join(ctx, starting)
 			return err
 		})
 	}
@@ -77,6 +80,57 @@ func (c *crowd) Fill(n int, _ *none) error {
 		return fmt.Errorf("starting the holders: %w", err)
 	}
 	c.holders = append(c.holders, added...)
+	return nil
+}
+
+// join starts a holder, whose session ends with ctx.
+func (c *crowd) join(ctx, acquiring context.Context) (holder, error) {
+	s, err := c.system.connect(ctx, c.Addresses, c.TTL)
+	if err != nil {
+		return holder{}, err
+	}
+	h := holder{s, fmt.Sprint(holderPrefix, os.Getpid(), "-", freshName())}
+	_, err = s.acquire(acquiring, h.lock)
+	return h, err
+}
+
+// Rush starts n holders at once, and returns without waiting. Each one keeps trying, as a service would. Afterward, only Count may use the holders.
+func (c *crowd) Rush(n int, _ *none) error {
+	began := time.Now()
+	c.rushed.Started = n
+	for range n {
+		go func() {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Hour) // replaces distlock's timeout for a call
+			defer cancel()
+			h, err := c.join(ctx, ctx)
+			for err != nil {
+				if h.session != nil {
+					h.close(ctx)
+				}
+				time.Sleep(time.Second)
+				h, err = c.join(ctx, ctx)
+			}
+			c.mu.Lock()
+			c.holders = append(c.holders, h)
+			c.rushed.LastJoin = time.Since(began)
+			c.mu.Unlock()
+			<-h.lost()
+		}()
+	}
+	return nil
+}
+
+// Count returns how many holders have joined, and how many of their clients report a loss.
+func (c *crowd) Count(_ none, count *Census) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	*count = c.rushed
+	count.Joined = len(c.holders)
+	for _, h := range c.holders {
+		if isLost(h) {
+			count.Lost++
+		}
+	}
 	return nil
 }
 

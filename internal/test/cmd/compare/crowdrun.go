@@ -121,7 +121,7 @@ func (r *crowdRun) withCluster(ctx context.Context, systemIndex int, measure fun
 	if err := r.cluster.start(ctx, dir, crowdFaults[r.crowdFault].members); err != nil {
 		return err
 	}
-	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile, TTL: r.ttl}, r.holders)
+	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile, TTL: r.ttl}, r.holders, nil)
 	defer r.crowd.stop()
 	if err != nil {
 		return err

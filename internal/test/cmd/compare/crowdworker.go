@@ -34,7 +34,7 @@ func serveCrowd(o *options) error {
 }
 
 // startWorkers starts enough processes for the given number of holders. The caller must call stop even if it fails.
-func startWorkers(config workerConfig, holders int) (list workers, err error) {
+func startWorkers(config workerConfig, holders int, on cores) (list workers, err error) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func startWorkers(config workerConfig, holders int) (list workers, err error) {
 	n := (holders + perWorker - 1) / perWorker
 	config.JoinRate = joinsPerSecond / float64(n)
 	for range n {
-		w, err := startWorker("-crowd-worker", config)
+		w, err := startWorker("-crowd-worker", config, on)
 		if err != nil {
 			return list, err
 		}
@@ -65,6 +65,24 @@ func (ws workers) cpu() time.Duration {
 func (ws workers) fill(ctx context.Context, holders int) error {
 	_, err := callAll[none](ctx, ws, "Fill", (holders+len(ws)-1)/len(ws))
 	return err
+}
+
+// rush starts at least the given number of holders at once, and does not wait for them.
+func (ws workers) rush(ctx context.Context, holders int) error {
+	_, err := callAll[none](ctx, ws, "Rush", (holders+len(ws)-1)/len(ws))
+	return err
+}
+
+// count adds up what the workers' clients report.
+func (ws workers) count(ctx context.Context) (total Census, err error) {
+	counts, err := callAll[Census](ctx, ws, "Count", none{})
+	for _, c := range counts {
+		total.Started += c.Started
+		total.Joined += c.Joined
+		total.Lost += c.Lost
+		total.LastJoin = max(total.LastJoin, c.LastJoin)
+	}
+	return total, err
 }
 
 // removeLost lists the locks once, and returns the number of holders that were lost.

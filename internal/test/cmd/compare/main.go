@@ -7,6 +7,7 @@
 //	compare -only faults -faults A,H -systems distlock,etcd -distlock ./distlock
 //	compare -only crash -setups limits,etcd -rounds 1 -distlock ./distlock
 //	compare -only crowd -holders 5000 -tls=false -rounds 1 -crowd-fault freeze -distlock ./distlock
+//	compare -only storm -storms cold,restart -ecdsa 10000 -systems distlock -distlock ./distlock
 //	compare -only survival -rows cut,late -kinds Java,run -ttls 5s -clients HEAD~1 -distlock ./distlock
 //
 // The single-server comparison runs `distlock bench` beside Redis and etcd.
@@ -52,6 +53,9 @@
 // The crowd comparison gives thousands of holders their own clients, and repeats one fault under the same grant
 // load. Syncs are not delayed. Lost holders are replaced before the next round. The holders run in worker
 // processes, as few as the open file limit allows.
+//
+// The storm comparison puts the servers on one CPU, and makes a crowd of TLS clients connect at once: in a cold start, and after
+// restarts. docs/dev/benchmarks.md describes the method.
 //
 // The survival comparison starts a new cluster for each fault in survival.go, with holders in every language and under
 // distlock run. Syncs are not delayed. It must run in the repository's root. docs/dev/benchmarks.md describes the method.
@@ -106,6 +110,11 @@ type options struct {
 	crowdFault  string
 	crowdWorker string // a workerConfig in JSON, if this process is a worker
 
+	// For the storm comparison.
+	storms       []string // IDs
+	stormRounds  int
+	ecdsaClients int // 0 selects an RSA key, and sizes the crowd by its cost
+
 	// For the survival comparison, whose crowds also use holders and ttl.
 	scenarios, kinds []string
 	ttls             []time.Duration
@@ -142,11 +151,12 @@ func parseFlags() *options {
 		faults:       faultIDs(),
 		setups:       lockSetupIDs(),
 		tlsModes:     []bool{false, true},
+		storms:       stormIDs(),
 		scenarios:    scenarioIDs(),
 		kinds:        holderKinds,
 		ttls:         survivalTTLs,
 	}
-	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, arrivals, faults, crash, survival, crowd or capacity")
+	flag.StringVar(&o.only, "only", "", "run only one comparison: cluster, single, languages, arrivals, faults, crash, survival, crowd, storm or capacity")
 	flag.StringVar(&o.docs, "docs", "", "docs `directory` to update; without it, the tables are only printed")
 	flag.StringVar(&o.results, "results", "", "`directory` in which to store the results")
 	flag.BoolVar(&o.drawOnly, "draw", false, "use the stored -results without measuring")
@@ -169,6 +179,9 @@ func parseFlags() *options {
 	flag.BoolFunc("tls", "measure the crowd only with TLS, or with -tls=false only in plaintext (default both)", o.setTLS)
 	flag.StringVar(&o.crowdFault, "crowd-fault", "kill", "`fault` for the crowd: kill, freeze, rolling, rushed or restart")
 	flag.StringVar(&o.crowdWorker, "crowd-worker", "", "internal: run a part of the crowd with this `configuration`")
+	subsetFlag("storms", &o.storms)
+	flag.IntVar(&o.stormRounds, "storm-rounds", 3, "rounds of the storm comparison")
+	flag.IntVar(&o.ecdsaClients, "ecdsa", 0, "run the storm comparison with the default ECDSA key and this `number` of clients")
 	subsetFlag("setups", &o.setups)
 	flag.StringVar(&o.crashInstance, "crash-instance", "", "internal: run an instance of the crash comparison with this `configuration`")
 	subsetFlag("rows", &o.scenarios)
@@ -243,8 +256,8 @@ func (o *options) validate() error {
 	switch {
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q; quote server flags together with the path", flag.Arg(0))
-	case !slices.Contains([]string{"", "cluster", "single", "languages", "arrivals", "faults", "crash", "survival", "crowd", "capacity"}, o.only):
-		return errors.New("-only must be cluster, single, languages, arrivals, faults, crash, survival, crowd or capacity")
+	case !slices.Contains([]string{"", "cluster", "single", "languages", "arrivals", "faults", "crash", "survival", "crowd", "storm", "capacity"}, o.only):
+		return errors.New("-only must be cluster, single, languages, arrivals, faults, crash, survival, crowd, storm or capacity")
 	case o.drawOnly && o.results == "":
 		return errors.New("-draw needs -results")
 	case !o.drawOnly && len(o.builds) == 0:
@@ -266,8 +279,10 @@ func (o *options) validateCrowd() error {
 	switch {
 	case !knownFault:
 		return errors.New("-crowd-fault must be kill, freeze, rolling, rushed or restart")
-	case o.holders < 1:
-		return errors.New("-holders must be at least 1")
+	case o.holders < 1 || o.stormRounds < 1:
+		return errors.New("-holders and -storm-rounds must be at least 1")
+	case o.ecdsaClients < 0:
+		return errors.New("-ecdsa must not be negative")
 	case o.ttl < 2*time.Second || o.ttl%time.Second != 0:
 		return errors.New("-ttl must be whole seconds and at least 2s, as etcd requires")
 	}
@@ -305,6 +320,7 @@ func compare(ctx context.Context, o *options) error {
 		{"crash", func() error { return produce(ctx, o, "crash", measureCrashes) }},
 		{"survival", func() error { return produceSurvival(ctx, o) }},
 		{"crowd", func() error { return produce(ctx, o, "crowd", measureCrowds) }},
+		{"storm", func() error { return produceStorm(ctx, o) }},
 	} {
 		if !selected(c.name) {
 			continue
@@ -354,9 +370,20 @@ func produceSurvival(ctx context.Context, o *options) error {
 	if complete && o.clients == "" {
 		return produce(ctx, o, "survival", measureSurvival)
 	}
-	unpublished := *o
-	unpublished.docs = ""
-	return produce(ctx, &unpublished, "survival-unpublished", measureSurvival)
+	return produce(ctx, o.withoutDocs(), "survival-unpublished", measureSurvival)
+}
+
+// produceStorm is produce for the storm comparison. It too publishes only the whole table.
+func produceStorm(ctx context.Context, o *options) error {
+	if slices.Equal(o.storms, stormIDs()) && o.ecdsaClients == 0 {
+		return produce(ctx, o, "storm", measureStorms)
+	}
+	return produce(ctx, o.withoutDocs(), "storm-unpublished", measureStorms)
+}
+
+func (o options) withoutDocs() *options {
+	o.docs = ""
+	return &o
 }
 
 func load(file string, into any) error {

@@ -30,7 +30,7 @@ type worker struct {
 }
 
 // startWorker runs this program again, with config in JSON as the value of the flag that selects the worker's role.
-func startWorker(roleFlag string, config any) (worker, error) {
+func startWorker(roleFlag string, config any, on cores) (worker, error) {
 	text, err := json.Marshal(config)
 	if err != nil {
 		return worker{}, err
@@ -43,7 +43,7 @@ func startWorker(roleFlag string, config any) (worker, error) {
 	defer theirs.Close()
 	p, err := startProcessWith(func(cmd *exec.Cmd) error {
 		cmd.Stdin = theirs
-		return cmd.Start()
+		return on.start(cmd)
 	}, append([]string{"/proc/self/exe", roleFlag, string(text)}, os.Args[1:]...))
 	if err != nil {
 		ours.Close()
