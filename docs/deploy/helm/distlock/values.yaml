@@ -71,6 +71,8 @@ storage:
   size: 4Gi
   className: ""
 
+# After a restart, a member must reconnect its clients before their leases expire. With more than a few
+# hundred, raise requests.cpu: see "Size the CPU for a restart" in docs/operations.md.
 # A CPU limit can pause the leader for long enough to cause an election.
 # Set limits.memory, such as 512Mi: a member refuses new locks before it reaches that limit.
 # Without one, it assumes that it may use all of the node's memory.
