@@ -94,7 +94,7 @@ func TestRefusalsNameTheClosure(t *testing.T) {
 			{AcquireRequest{Names: []string{"held"}}, `held by bob with token 1; lock "held" is closed by dana` + until},
 			{AcquireRequest{Names: []string{"nightly"}}, `lock "nightly" is closed by cron` + until + ` (minimum hold time)`},
 			{AcquireRequest{Names: []string{"pool"}, Mode: machine.Shared, Limit: 2}, `slot "x" of lock "pool" is closed by dana` + until},
-			{AcquireRequest{Names: []string{"another", "free"}, Wait: time.Second}, `not acquired within 1s; lock "free" is closed by dana` + until},
+			{AcquireRequest{Names: []string{"another", "free"}, Wait: time.Second}, `lock "free" is closed by dana` + until},
 		} {
 			test.request.TTL = time.Minute
 			if _, err := r.Acquire(t.Context(), test.request); err == nil || !strings.Contains(err.Error(), test.want) {

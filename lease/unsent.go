@@ -162,8 +162,8 @@ func withBriefExplanation(err error) error {
 		first.Obstacle = briefObstacle(first.Obstacle)
 	}
 	brief := Explanation{Obstacles: []Obstacle{first}}
-	if timeout, ok := err.(*WaitTimeoutError); ok {
-		return &WaitTimeoutError{Waited: timeout.Waited, Explain: brief}
+	if _, ok := err.(*WaitTimeoutError); ok {
+		return &WaitTimeoutError{Explain: brief}
 	}
 	refusal := *err.(*HeldError).Refusal
 	refusal.Explain = []machine.Obstacle{first.Obstacle}

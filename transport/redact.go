@@ -78,7 +78,7 @@ func (c *caller) redactError(err error) error {
 	case errors.As(err, &held):
 		return &lease.HeldError{Refusal: c.redactRefusal(held.Refusal), Explain: c.redactExplanation(held.Explain)}
 	case errors.As(err, &timeout):
-		return &lease.WaitTimeoutError{Waited: timeout.Waited, Explain: c.redactExplanation(timeout.Explain)}
+		return &lease.WaitTimeoutError{Explain: c.redactExplanation(timeout.Explain)}
 	case errors.As(err, &refusal):
 		return c.redactRefusal(refusal)
 	}
