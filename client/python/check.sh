@@ -23,7 +23,7 @@ trap wait EXIT
 test -d "$tools/current" || python3 -m venv --without-pip "$tools/current"
 pip() { "$tools/build/bin/pip" --python "$tools/current" "$@"; }
 pip uninstall -qq -y distlock-py # every build has the same version
-pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet freezegun gevent pydantic redis truststore
+pip install -q --no-compile dist/*.whl pytest celery apscheduler django eventlet fastapi freezegun gevent pydantic redis truststore
 (
 	"$tools/build/bin/ruff" check -q --no-cache src tests testenv.py
 	"$tools/build/bin/mypy" --cache-dir "$tools/mypy"
