@@ -5,7 +5,10 @@ import * as file from "node:test";
 import { test } from "node:test";
 import { setImmediate, setTimeout } from "node:timers/promises";
 import { MessagePort } from "node:worker_threads";
-import { DistlockError, LostError, NotAcquiredError, RecalledError, ReleasedError, type Warning } from "@distlock/client";
+import {
+  DeadlockError, DistlockError, ExhaustedError, GracePeriodError, isTemporary, LostError, NotAcquiredError, RecalledError, ReleasedError, StaleError,
+  UnavailableError, type Warning,
+} from "@distlock/client";
 import { aborted, connect, event, serve } from "./helpers.mjs";
 
 const server = await serve(file);
@@ -19,6 +22,19 @@ test("a refusal names the lock and its holder", async () => {
     assert.ok(error instanceof NotAcquiredError && error instanceof DistlockError);
     assert.deepEqual([error.lock, error.reason], ["held", reason]);
     assert.match(error.message, new RegExp(`^lock "held" .* held by alice with token ${lock.token}$`));
+  }
+});
+
+test("isTemporary accepts the errors after which a later attempt may succeed", async () => {
+  await using lock = await alice.acquire("busy");
+  const busy: unknown = await bob.acquire("busy", { wait: 0 }).catch((error: unknown) => error);
+  const invalid: unknown = await bob.acquire("").catch((error: unknown) => error);
+  const general = [GracePeriodError, UnavailableError, ExhaustedError, DeadlockError].map((kind) => new kind("", ""));
+  for (const error of [busy, ...general, new LostError("lock", "expired"), new StaleError("busy", 1, lock.token)]) {
+    assert.equal(isTemporary(error), true, String(error));
+  }
+  for (const error of [invalid, new LostError("lock", "replaced"), new ReleasedError("", "RELEASED"), new Error("other"), undefined]) {
+    assert.equal(isTemporary(error), false, String(error));
   }
 });
 

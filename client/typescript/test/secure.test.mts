@@ -103,3 +103,20 @@ test("a TLS mismatch ends even an unlimited wait", async (t) => {
   const tls = { ca, cert: at("other/billing.crt"), key: at("other/billing.key") };
   await assert.rejects(connect(t, server.url, { tls }).acquire("orders/1"), /rejected the client certificate/);
 });
+
+test("the client trusts the system's CAs if the program does", async () => {
+  const program = `
+    import { Distlock } from "@distlock/client";
+    await using client = new Distlock(${JSON.stringify(server.url)}, { bearerToken: ${JSON.stringify(tokens[0].trim())} });
+    console.log(await client.get("orders/1").then(() => "trusted", (error) => error.name));`;
+  for (const [NODE_OPTIONS, flags, want] of [
+    ["", [], "UnavailableError"],
+    ["", ["--use-system-ca"], "trusted"],
+    ["--no-warnings --use-system-ca", [], "trusted"],
+    ["--use-system-ca", ["--no-use-system-ca"], "UnavailableError"],
+  ] as const) {
+    const env = { ...process.env, NODE_OPTIONS, SSL_CERT_FILE: ca };
+    const { stdout } = await run(process.execPath, [...flags, "--input-type=module", "--eval", program], { env, cwd: import.meta.dirname });
+    assert.equal(stdout.trim(), want, `NODE_OPTIONS=${NODE_OPTIONS} node ${flags.join(" ")}`);
+  }
+});
