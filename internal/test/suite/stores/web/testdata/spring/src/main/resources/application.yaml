@@ -10,3 +10,4 @@ spring:
   datasource:
     url: ${JDBC_URL}
     hikari.maximum-pool-size: 10
+    hikari.connection-timeout: 5000
