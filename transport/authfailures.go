@@ -16,7 +16,11 @@ import (
 // server has not seen before waits for a turn.
 func (g *gate) authenticateNew(ctx context.Context, call *call) (caller, error) {
 	if token, _ := bearerToken(call.headers["authorization"]); g.Authenticator.IsCostly(token) {
-		endTurn, err := g.signatures.Take(ctx)
+		take := g.signatures.Take
+		if call.conn.isAdmitted.Load() { // such as a holder whose token was replaced
+			take = g.signatures.TakeFurther
+		}
+		endTurn, err := take(ctx)
 		if err != nil {
 			return caller{gate: g, call: call}, err
 		}

@@ -129,15 +129,15 @@ func (s *Server) serveUnary(ctx context.Context, c *call, req any, info *grpc.Un
 		defer cancel()
 	}
 	c.consume(req.(proto.Message))
+	if err := s.admit(ctx, c); err != nil { // without a worker, because it may wait for a turn
+		return nil, err
+	}
 	work := s.work.forRequest(req)
 	if err := work.enter(ctx); err != nil {
 		return nil, err
 	}
 	defer work.leave()
 	if err := ctx.Err(); err != nil { // canceled while waiting for a worker
-		return nil, err
-	}
-	if err := s.admit(ctx, c); err != nil {
 		return nil, err
 	}
 	resp, err := s.forward.unary(ctx, req, info, handler)
@@ -153,6 +153,7 @@ func (s *Server) admit(ctx context.Context, c *call) (err error) {
 		return c.caller.auditDenial(err)
 	}
 	if !c.conn.peer {
+		c.conn.isAdmitted.Store(true)
 		c.conn.attributeTo(c.caller.principal)
 	}
 	return s.cluster.check(c, s.cfg.Manager)

@@ -121,3 +121,27 @@ func TestOnlyNewJWTsWaitForATurn(t *testing.T) {
 		}
 	})
 }
+
+func TestNewJWTsDelayNoEstablishedClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tokens costlyTokens
+		r := serve(t, Config{Manager: startManager(t), Workers: 1, Access: Access{Authenticator: &tokens}})
+		newToken := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer new")
+		ends := turntest.Occupy(t, &r.gate.signatures)
+		newcomer := dial(t, r.address)
+		defer newcomer.Close()
+		go pb.NewLockServiceClient(newcomer).Get(newToken, &pb.GetRequest{Name: "a"})
+		synctest.Wait()
+		if _, err := r.locks().Get(t.Context(), &pb.GetRequest{Name: "a"}); err != nil { // needs the only worker
+			t.Fatal(err)
+		}
+
+		go r.gate.signatures.Take(t.Context()) // keeps the only free turn from all that come later
+		synctest.Wait()
+		replaced := startRenewal(newToken, r.conn)
+		ends[0]()
+		if err := <-replaced; err != nil {
+			t.Errorf("a renewal with a replaced token: %v", err)
+		}
+	})
+}

@@ -63,33 +63,35 @@ func BelowTLS(conn net.Conn) net.Conn {
 	return conn
 }
 
-// queuedConn is the connection below TLS. Whatever the handshake reads after the hello, such as a second
-// hello or a client certificate, it processes in a further turn.
+// queuedConn is the connection below TLS. After each read or write, the handshake continues in a further
+// turn, which covers a second hello or a client certificate.
 type queuedConn struct {
 	watchedConn
 	turns     *Turns
-	handshake context.Context // nil before the hello, and done once the handshake has ended
-	turn      atomic.Pointer[turn]
+	handshake context.Context      // done once the handshake has ended
+	turn      atomic.Pointer[turn] // nil before the hello, and after an error or the end
 }
 
 // Read implements net.Conn.
-func (c *queuedConn) Read(p []byte) (int, error) {
+func (c *queuedConn) Read(p []byte) (int, error) { return c.betweenTurns(c.watchedConn.Read, p) }
+
+// Write implements net.Conn.
+func (c *queuedConn) Write(p []byte) (int, error) { return c.betweenTurns(c.Conn.Write, p) }
+
+// betweenTurns gives up the handshake's turn, if it has one, for the time of a read or write.
+func (c *queuedConn) betweenTurns(transfer func([]byte) (int, error), p []byte) (int, error) {
+	if c.turn.Load() == nil || c.handshake.Err() != nil {
+		return transfer(p)
+	}
 	c.endTurn()
-	n, err := c.watchedConn.Read(p)
-	isHandshaking := c.handshake != nil && c.handshake.Err() == nil
-	if err != nil || !isHandshaking {
+	n, err := transfer(p)
+	if err != nil {
 		return n, err
 	}
 	if err := c.awaitTurn(&c.turns.further); err != nil {
 		return 0, err
 	}
 	return n, nil
-}
-
-// Write implements net.Conn.
-func (c *queuedConn) Write(p []byte) (int, error) {
-	c.endTurn()
-	return c.Conn.Write(p)
 }
 
 func (c *queuedConn) awaitTurn(queue *list.List) error {

@@ -40,16 +40,18 @@ type handshake struct {
 	secured        *tls.Conn
 	result         chan error
 	signatures     atomic.Int64
+	signedInTurn   atomic.Bool
 	verified       atomic.Bool
 }
 
 type countingSigner struct {
 	crypto.Signer
-	count *atomic.Int64
+	h *handshake
 }
 
 func (s countingSigner) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
-	s.count.Add(1)
+	s.h.signatures.Add(1)
+	s.h.signedInTurn.Store(s.h.secured.NetConn().(*queuedConn).turn.Load() != nil)
 	return s.Signer.Sign(random, digest, opts)
 }
 
@@ -58,7 +60,7 @@ func accept(t *testing.T, q *Turns, cfg *tls.Config) *handshake {
 	h := &handshake{result: make(chan error, 1)}
 	h.server, h.client = connect(t)
 	cert := turntest.Certificate(t)
-	cert.PrivateKey = countingSigner{cert.PrivateKey.(crypto.Signer), &h.signatures}
+	cert.PrivateKey = countingSigner{cert.PrivateKey.(crypto.Signer), h}
 	cfg.Certificates = []tls.Certificate{cert}
 	cfg.SessionTicketsDisabled = true
 	cfg.VerifyConnection = func(tls.ConnectionState) error {
@@ -147,6 +149,35 @@ func TestEveryStepOfAHandshakeWaitsForATurn(t *testing.T) {
 			})
 		})
 	}
+}
+
+// recorder keeps what is written to a connection.
+type recorder struct {
+	net.Conn
+	written *bytes.Buffer
+}
+
+func (r recorder) Write(p []byte) (int, error) {
+	r.written.Write(p)
+	return r.Conn.Write(p)
+}
+
+func TestSecondHelloNeedsATurnEvenIfItArrivesWithTheFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q Turns
+		var flights bytes.Buffer
+		original := accept(t, &q, &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP521}})
+		original.client = recorder{original.client, &flights}
+		original.dial(t, &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP384, tls.CurveP521}})() // its hellos are small enough for one read
+
+		replay := accept(t, &q, &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP521}})
+		replay.client.Write(flights.Bytes())
+		<-replay.result
+		if replay.signatures.Load() != 1 || !replay.signedInTurn.Load() {
+			t.Errorf("%d signatures, in a turn: %v; want one in a turn", replay.signatures.Load(), replay.signedInTurn.Load())
+		}
+		wantIdle(t, &q)
+	})
 }
 
 func TestWaitingHandshakeEndsWithItsConnection(t *testing.T) {

@@ -40,8 +40,15 @@ func (t *turn) hasBegun() bool {
 }
 
 // Take waits for a turn, or until ctx is done. The caller must not block before it calls end.
-func (q *Turns) Take(ctx context.Context) (end func(), err error) {
-	t := q.join(&q.first)
+func (q *Turns) Take(ctx context.Context) (end func(), err error) { return q.take(ctx, &q.first) }
+
+// TakeFurther is like Take, for a client that has had a turn. It precedes all new clients.
+func (q *Turns) TakeFurther(ctx context.Context) (end func(), err error) {
+	return q.take(ctx, &q.further)
+}
+
+func (q *Turns) take(ctx context.Context, queue *list.List) (end func(), err error) {
+	t := q.join(queue)
 	select {
 	case <-t.begun:
 		yield()
