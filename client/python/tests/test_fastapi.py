@@ -1,7 +1,8 @@
-"""Tests in virtual time for what the loss of a dependency's lock cancels in the real FastAPI."""
+"""Tests for what the loss of a dependency's lock cancels in the real FastAPI."""
 
 import asyncio
 import contextlib
+import threading
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -18,7 +19,7 @@ import distlock
 class Service:
     """An application whose requests hold a lock in a dependency, and lose it during one step."""
 
-    def __init__(self, net: Network, slow_step: str, wrapper: str = "none", scope: Any = "request") -> None:
+    def __init__(self, net: Any, slow_step: str, wrapper: str = "none", scope: Any = "request") -> None:
         self.net = net
         self.slow_step = slow_step
         self.finished: list[str] = []
@@ -119,3 +120,37 @@ async def test_loss_spares_a_handler_that_has_only_entered_a_block(net: Network)
     service.app.router.routes.reverse()  # so that this handler matches first
     await service.serve()
     assert service.finished == ["handler"]
+
+
+def test_def_handler_keeps_its_other_lock_until_its_thread_returns(distlock_server: str) -> None:
+    service = Service(None, slow_step="")
+    service.app.router.routes.clear()
+    began, may_return = threading.Event(), threading.Event()
+
+    async def main() -> None:
+        client = distlock.AsyncClient(distlock_server)
+
+        async def locked() -> AsyncIterator[None]:
+            async with client.lock("threaded/lost"), client.lock("threaded/healthy"):
+                yield
+
+        @service.app.get("/", dependencies=[Depends(locked)])
+        def handler() -> None:
+            began.set()
+            may_return.wait()
+
+        async with client:
+            request = asyncio.create_task(service.serve())
+            try:
+                await asyncio.to_thread(began.wait)
+                await client.force_release("threaded/lost")
+                while not request.cancelling():
+                    await client.get("threaded/lost")
+                assert (await client.get("threaded/healthy")).holders
+                assert not request.done()
+            finally:
+                may_return.set()
+            await request
+
+    asyncio.run(main())
+    assert service.status == 503
