@@ -51,11 +51,14 @@ func measureCapacities(ctx context.Context, o *options) (capacityReport, error) 
 }
 
 // measure grows one crowd until it loses holders.
-func (c *capacityRow) measure(ctx context.Context, o options, systemIndex int) error {
+func (c *capacityRow) measure(ctx context.Context, o options, systemIndex int) (err error) {
 	step := capacityStep * int(c.TTL.Seconds())
 	o.holders = maxCrowd
 	o.rounds = maxCrowd / step
 	run := &crowdRun{options: &o, row: c.crowdRow}
+	if run.serverCores, run.clientCores, err = splitCores(); err != nil { // the clients need more CPU time than the servers
+		return err
+	}
 	return run.withCluster(ctx, systemIndex, func(ctx context.Context) error {
 		for o.holders = firstStep * step; o.holders <= maxCrowd; o.holders += step {
 			fmt.Fprintf(os.Stderr, "%s, TTL %.0f s: %s\n", c.title(), c.TTL.Seconds(), counted(o.holders, "holder"))

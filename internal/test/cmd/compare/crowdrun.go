@@ -97,6 +97,8 @@ type crowdRun struct {
 	cluster *cluster
 	system  crowdSystem
 	crowd   workers
+
+	serverCores, clientCores cores
 }
 
 // withCluster calls measure with a new cluster, and workers that have room for r.holders.
@@ -116,12 +118,12 @@ func (r *crowdRun) withCluster(ctx context.Context, systemIndex int, measure fun
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.rounds)*(3*r.ttl+crowdSlack))
 	defer cancel()
 	r.system = r.crowdSystems()[systemIndex].withTransport(t)
-	r.cluster = &cluster{system: r.system}
+	r.cluster = &cluster{system: r.system, cores: r.serverCores}
 	defer r.cluster.stop()
 	if err := r.cluster.start(ctx, dir, crowdFaults[r.crowdFault].members); err != nil {
 		return err
 	}
-	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile, TTL: r.ttl}, r.holders, nil)
+	r.crowd, err = startWorkers(workerConfig{System: systemIndex, Addresses: r.cluster.addresses(), CAFile: t.caFile, TTL: r.ttl}, r.holders, r.clientCores)
 	defer r.crowd.stop()
 	if err != nil {
 		return err

@@ -7,7 +7,7 @@
 //	compare -only faults -faults A,H -systems distlock,etcd -distlock ./distlock
 //	compare -only crash -setups limits,etcd -rounds 1 -distlock ./distlock
 //	compare -only crowd -holders 5000 -tls=false -rounds 1 -crowd-fault freeze -distlock ./distlock
-//	compare -only storm -storms cold,restart -ecdsa 10000 -systems distlock -distlock ./distlock
+//	compare -only storm -storms cold,restart -ecdsa 5000 -systems distlock -distlock ./distlock
 //	compare -only survival -rows cut,late -kinds Java,run -ttls 5s -clients HEAD~1 -distlock ./distlock
 //
 // The single-server comparison runs `distlock bench` beside Redis and etcd.
@@ -60,7 +60,7 @@
 // The survival comparison starts a new cluster for each fault in survival.go, with holders in every language and under
 // distlock run. Syncs are not delayed. It must run in the repository's root. docs/dev/benchmarks.md describes the method.
 //
-// The capacity comparison grows a crowd and kills the leader at each size, until holders are lost. It takes
+// The capacity comparison grows a crowd and kills the leader at each size, until holders are lost. The servers have one CPU. It can take
 // most of an hour, so it runs only with -only capacity.
 //
 // All members and clients share the machine's CPUs and disk, and the network adds no delay.
