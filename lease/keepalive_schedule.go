@@ -4,15 +4,15 @@ package lease
 // renewal is urgent. So is an early one, because a caller is probably waiting for its result.
 func (k *keepAliveTask) isOnSchedule(l *loop) bool {
 	for _, id := range k.Leases {
-		t := l.leases[id]
-		if t == nil || t.span < 100*maxRoundPause { // a pause may cost at most 1% of the TTL
+		lease := l.leases[id]
+		if lease == nil || lease.span < 100*maxRoundPause { // a pause may cost at most 1% of the TTL
 			return false
 		}
 		// Clients renew after a third of the TTL.
-		age := k.received - (t.deadline - t.span)
-		knowsAge := k.received-l.ledSince > t.span/3 // a new leader does not
-		isEarly := knowsAge && age < t.span/4
-		isLate := age > t.span/5*2
+		age := k.received - (lease.deadline - lease.span)
+		knowsAge := k.received-l.ledSince > lease.span/3 // a new leader does not
+		isEarly := knowsAge && age < lease.span/4
+		isLate := age > lease.span/5*2
 		if isEarly || isLate {
 			return false
 		}
