@@ -9,7 +9,7 @@ import (
 	"github.com/distlock/distlock/lease/machine"
 )
 
-// run holds a lock once. how is ok, fail, release (without an outcome), break or hold.
+// run holds a lock once. how is ok, fail, lose (a failure that reports a loss), release (without an outcome), break or hold.
 func (r *rig) run(name, how string) {
 	r.Helper()
 	c := r.request(how, name)
@@ -17,6 +17,8 @@ func (r *rig) run(name, how string) {
 	switch how {
 	case "ok", "fail":
 		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token, Outcome: &machine.WorkOutcome{Succeeded: how == "ok"}})
+	case "lose":
+		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token, Outcome: &machine.WorkOutcome{Detail: "lost: overdue"}})
 	case "release":
 		r.apply(&machine.Release{Caller: c.Caller, Name: name, Token: hold.Token})
 	case "break":
@@ -82,6 +84,20 @@ func TestFailedLocks(t *testing.T) {
 			return t.failures.Put(key, encode(key, (&failure{Entry: Entry{End: now()}}).code))
 		})
 		r.checkFiltered("after a rollback and another upgrade", all, want)
+	})
+}
+
+func TestNextGrantEndsAReportedLoss(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		for _, name := range []string{"lose", "lose,release", "lose,hold", "fail,lose,release"} {
+			for how := range strings.SplitSeq(name, ",") {
+				r.run(name, how)
+			}
+		}
+		const want = "fail,lose,release=lose lose=lose"
+		r.checkFiltered("at first", Query{Filter: Failed}, want)
+		r.restart()
+		r.checkFiltered("after a restart", Query{Filter: Failed}, want)
 	})
 }
 
