@@ -35,6 +35,7 @@ bindings: [{role: job, principals: ["*"]}]
 		isRecalled, isShared, isService, underSystemd bool
 		atLeast                                       time.Duration
 		hasMinHold                                    bool
+		wasStopped, wasWarned                         bool
 		wantsDelay                                    bool
 	}{
 		"SIGTERM":                    {result: terminated, wantsDelay: true},
@@ -45,6 +46,12 @@ bindings: [{role: job, principals: ["*"]}]
 		"watchdog killed":            {result: supervise.Result{Code: cmdline.ExitLost, WatchdogDied: true}, wantsDelay: true},
 		"minimum hold time":          {result: terminated, atLeast: time.Second, hasMinHold: true, wantsDelay: true},
 		"hold time that a run keeps": {result: terminated, atLeast: time.Second, wantsDelay: true},
+		"exit 129":                   {result: supervise.Result{Code: 129}, wantsDelay: true},
+		"exit 159":                   {result: supervise.Result{Code: 159}, wantsDelay: true},
+		"exit 1 after a stop":        {result: supervise.Result{Code: 1}, wasStopped: true, wantsDelay: true},
+		"exit 1 after a warning":     {result: supervise.Result{Code: 1}, wasStopped: true, wasWarned: true},
+		"exit 128":                   {result: supervise.Result{Code: 128}},
+		"exit 160":                   {result: supervise.Result{Code: 160}},
 		"exit 1":                     {result: supervise.Result{Code: 1}},
 		"exit 255":                   {result: supervise.Result{Code: 255}},
 		"recalled":                   {result: terminated, isRecalled: true},
@@ -74,7 +81,8 @@ bindings: [{role: job, principals: ["*"]}]
 				}
 				options := &runOptions{Flags: remote.Flags{Timeout: time.Second}, signalCommandOnly: x.isService, holdAtLeast: x.atLeast}
 				options.request.Shared = x.isShared
-				r := &runner{runOptions: options, hasMinHold: x.hasMinHold}
+				r := &runner{runOptions: options, hasMinHold: x.hasMinHold, wasAskedToStop: x.wasStopped, wasWarned: x.wasWarned}
+				r.warn = syscall.SIGUSR1
 				granted := time.Now()
 
 				err = r.finish(c, lock, x.result, granted)
