@@ -100,7 +100,7 @@ func (cl *claim) publishFailure(l *Lock, failure *string) {
 	}
 	withLatest := func(metadata map[string]string) map[string]string {
 		if latest := cl.failure.Load(); latest != nil {
-			return withEntry(metadata, division.FailingKey, *latest)
+			return withReport(withEntry(metadata, division.FailingKey, *latest), metadata[progressKey])
 		}
 		metadata = maps.Clone(metadata)
 		delete(metadata, division.FailingKey)

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"io/fs"
 	"log"
 	"os"
@@ -97,6 +98,7 @@ func run(ctx context.Context, dir string, batches int, opts ...client.AcquireOpt
 		if err := guard.Write(ctx, name, lock.Pass(), filefence.Bytes(data, 0o644)); err != nil {
 			return err
 		}
+		lock.SetProgress(fmt.Sprintf("batch %d of %d", progress.Batch, batches)) // lets an operator see a job that hangs
 		if errors.Is(lock.Err(), client.ErrInDoubt) {
 			log.Printf("saved batch %d with token %d (lock in doubt)", progress.Batch, lock.Token())
 		} else {

@@ -409,7 +409,7 @@ class Refusals(_message.Message):
     def __init__(self, count: _Optional[int] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_minute: _Optional[int] = ..., last_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., reason: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ...) -> None: ...
 
 class Holder(_message.Message):
-    __slots__ = ("token", "floor", "lease_id", "owner", "mode", "since", "actor", "metadata", "lock_delay", "principal", "permits", "metadata_revision", "recall", "handed_over_by", "slots", "hold_at_most", "hold_remaining", "lease_ended", "claim_remaining", "slot_names")
+    __slots__ = ("token", "floor", "lease_id", "owner", "mode", "since", "actor", "metadata", "lock_delay", "principal", "permits", "metadata_revision", "recall", "handed_over_by", "slots", "hold_at_most", "hold_remaining", "lease_ended", "claim_remaining", "slot_names", "changed_at")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -437,6 +437,7 @@ class Holder(_message.Message):
     LEASE_ENDED_FIELD_NUMBER: _ClassVar[int]
     CLAIM_REMAINING_FIELD_NUMBER: _ClassVar[int]
     SLOT_NAMES_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
     token: int
     floor: int
     lease_id: int
@@ -457,7 +458,8 @@ class Holder(_message.Message):
     lease_ended: bool
     claim_remaining: _duration_pb2.Duration
     slot_names: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, token: _Optional[int] = ..., floor: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., lock_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., metadata_revision: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., hold_at_most: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., hold_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease_ended: _Optional[bool] = ..., claim_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., slot_names: _Optional[_Iterable[str]] = ...) -> None: ...
+    changed_at: _timestamp_pb2.Timestamp
+    def __init__(self, token: _Optional[int] = ..., floor: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., actor: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., lock_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., principal: _Optional[str] = ..., permits: _Optional[int] = ..., metadata_revision: _Optional[int] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., handed_over_by: _Optional[int] = ..., slots: _Optional[_Iterable[int]] = ..., hold_at_most: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., hold_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lease_ended: _Optional[bool] = ..., claim_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., slot_names: _Optional[_Iterable[str]] = ..., changed_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Waiter(_message.Message):
     __slots__ = ("lease_id", "owner", "mode", "since", "actor", "metadata", "limit", "principal", "permits", "reason", "lease_ended", "standby", "replacing", "slots")
@@ -525,7 +527,7 @@ class ExplainResponse(_message.Message):
     def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., holders: _Optional[_Iterable[int]] = ..., waiters: _Optional[_Iterable[int]] = ..., parties: _Optional[_Iterable[_Union[Party, _Mapping]]] = ..., roots: _Optional[_Iterable[int]] = ..., cycle: _Optional[_Iterable[int]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Party(_message.Message):
-    __slots__ = ("name", "token", "lease_id", "owner", "principal", "mode", "permits", "since", "renewal", "lease_remaining", "recall", "hold_remaining", "blockers", "waits", "truncated", "waits_inferred", "lease_ended", "replacing", "slots", "slot_names")
+    __slots__ = ("name", "token", "lease_id", "owner", "principal", "mode", "permits", "since", "renewal", "lease_remaining", "recall", "hold_remaining", "blockers", "waits", "truncated", "waits_inferred", "lease_ended", "replacing", "slots", "slot_names", "progress", "changed_at")
     class Renewal(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         RENEWAL_UNSPECIFIED: _ClassVar[Party.Renewal]
@@ -554,6 +556,8 @@ class Party(_message.Message):
     REPLACING_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     SLOT_NAMES_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    CHANGED_AT_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: int
     lease_id: int
@@ -574,7 +578,9 @@ class Party(_message.Message):
     replacing: bool
     slots: _containers.RepeatedScalarFieldContainer[int]
     slot_names: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: _Optional[bool] = ..., waits_inferred: _Optional[bool] = ..., lease_ended: _Optional[bool] = ..., replacing: _Optional[bool] = ..., slots: _Optional[_Iterable[int]] = ..., slot_names: _Optional[_Iterable[str]] = ...) -> None: ...
+    progress: str
+    changed_at: _timestamp_pb2.Timestamp
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., lease_id: _Optional[int] = ..., owner: _Optional[str] = ..., principal: _Optional[str] = ..., mode: _Optional[_Union[Mode, str]] = ..., permits: _Optional[int] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., renewal: _Optional[_Union[Party.Renewal, str]] = ..., lease_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., recall: _Optional[_Union[Recall, _Mapping]] = ..., hold_remaining: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., blockers: _Optional[_Iterable[_Union[Blocker, _Mapping]]] = ..., waits: _Optional[_Iterable[int]] = ..., truncated: _Optional[bool] = ..., waits_inferred: _Optional[bool] = ..., lease_ended: _Optional[bool] = ..., replacing: _Optional[bool] = ..., slots: _Optional[_Iterable[int]] = ..., slot_names: _Optional[_Iterable[str]] = ..., progress: _Optional[str] = ..., changed_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Blocker(_message.Message):
     __slots__ = ("name", "reason", "position", "parties", "holder_count", "limit", "permits", "delay_remaining", "min_hold_remaining", "closures", "grace_remaining")
