@@ -212,6 +212,12 @@ class Program:
         if what == "set":
             lock.set_value(command["value"])
             return {}
+        if what == "set-metadata":
+            lock.set_metadata({"value": command["value"]})
+            return {}
+        if what == "progress":
+            lock.set_progress(command["value"])
+            return {}
         if what == "hand-over":
             lock.hand_over(command["to"], command.get("timeout"))
             return {}

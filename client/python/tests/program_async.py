@@ -161,6 +161,12 @@ class Program:
         if what == "set":
             await lock.set_value(command["value"])
             return {}
+        if what == "set-metadata":
+            await lock.set_metadata({"value": command["value"]})
+            return {}
+        if what == "progress":
+            lock.set_progress(command["value"])
+            return {}
         if what == "hand-over":
             await lock.hand_over(command["to"], command.get("timeout"))
             return {}

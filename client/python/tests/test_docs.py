@@ -103,7 +103,7 @@ def test_programs(distlock_server: str, capsys: pytest.CaptureFixture[str], tmp_
     output = capsys.readouterr().out
     assert output.count("working with token") == 3
     assert "holding token" in output
-    for text in ("running with token", "leading with token", "no leader"):
+    for text in ("running with token", "backfilled 40000 rows", "leading with token", "no leader"):
         assert text in output
 
     defined["test_lost_lock"](distlock_server)
