@@ -247,6 +247,10 @@ async function useLock(lock: Lock, command: Command): Promise<object | void> {
       return lock.handOver(command.to, { timeout });
     case "set":
       return lock.setValue(command.value);
+    case "set-metadata":
+      return lock.setMetadata({ value: command.value });
+    case "progress":
+      return lock.setProgress(command.value);
     default:
       throw new Error(`unknown command ${command.do}`);
   }
