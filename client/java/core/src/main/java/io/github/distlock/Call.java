@@ -46,7 +46,7 @@ final class Call implements AutoCloseable {
         this(session, deadline, null);
     }
 
-    private Call(Session session, long deadline, @Nullable HoldState hold) {
+    Call(Session session, long deadline, @Nullable HoldState hold) {
         this.session = session;
         this.hold = hold;
         this.deadline = deadline;

@@ -25,6 +25,8 @@ final class HoldState {
     @Nullable Recall recall;
     OnClose onClose = OnClose.RELEASE;
     @Nullable LossInterrupt interrupt;
+    /** Set by the first progress report. */
+    @Nullable Reporter reporter;
     /** The fields of the outcome that the release will report. */
     @Nullable Map<String, Object> outcome;
     /** Whether the holder has the client record its work's outcome, so that a later success clears a failure. */
@@ -237,6 +239,9 @@ final class HoldState {
             return;
         }
         reported = why;
+        if (reporter != null) {
+            reporter.stop(why);
+        }
         if (!(why instanceof LockLostException loss)) {
             lost.fire(future -> future.cancel(false));
             return;

@@ -3,6 +3,7 @@ package io.github.distlock;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
+import org.jspecify.annotations.Nullable;
 
 /**
  * A holder or waiter of a lock.
@@ -20,9 +21,11 @@ import java.util.Map;
  * @param slots a holder's slots on a semaphore
  * @param slotNames the names of those slots, in the same order, if they have any
  * @param wantedSlots the first 16 slot names that a waiter lists
+ * @param changedAt when a holder last set its metadata, as with {@link Hold#setProgress}, or null if it never has
  */
 public record Party(String name, long token, long leaseId, String owner, String principal, boolean shared, int permits, Instant since,
-        Map<String, String> metadata, boolean leaseEnded, List<Integer> slots, List<String> slotNames, List<String> wantedSlots) {
+        Map<String, String> metadata, boolean leaseEnded, List<Integer> slots, List<String> slotNames, List<String> wantedSlots,
+        @Nullable Instant changedAt) {
     /** Returns a holder in the form that {@link Distlock#recall} accepts. */
     public Holder asHolder() {
         return new Holder(name, token, owner, metadata);
@@ -33,6 +36,6 @@ public record Party(String name, long token, long leaseId, String owner, String 
         return new Party(name, party.number("token"), party.number("leaseId"), party.text("owner"), party.text("principal"),
                 party.text("mode").equals("shared"), (int) party.number("permits"), party.time("since"), party.texts("metadata"),
                 party.flag("leaseEnded"), isHolder ? party.integers("slots") : List.of(), party.strings("slotNames"),
-                isHolder ? List.of() : party.strings("slots"));
+                isHolder ? List.of() : party.strings("slots"), party.timeOrNull("changedAt"));
     }
 }

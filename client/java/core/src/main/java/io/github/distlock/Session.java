@@ -21,6 +21,7 @@ final class Session implements Servers.Listener {
     final Cleanup cleanup;
     final Pushes pushes;
     final Alarms alarms = new Alarms(this);
+    final ReportQueue reports = new ReportQueue(this);
     /** The leases that are being renewed. */
     final Set<LeaseState> leases = new HashSet<>();
 

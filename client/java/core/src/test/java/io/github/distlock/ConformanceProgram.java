@@ -236,7 +236,9 @@ final class ConformanceProgram implements AutoCloseable {
             case "lost" -> throw hold.lost().get();
             case "release" -> hold.release(timeout);
             case "hand-over" -> hold.handOver(command.getLong("to"), timeout);
-            case "set" -> hold.setMetadata(Map.of("value", command.getString("value")));
+            case "set" -> hold.setValue(command.getString("value"));
+            case "set-metadata" -> hold.setMetadata(Map.of("value", command.getString("value")));
+            case "progress" -> hold.setProgress(command.getString("value"));
             default -> throw new IllegalArgumentException("unknown command " + command);
         }
         return Map.of();
