@@ -365,6 +365,11 @@ func useLock(ctx context.Context, lock *client.Lock, c command) (answer, error) 
 		return nil, lock.Release(ctx)
 	case "set":
 		return nil, lock.SetValue(ctx, c.Value)
+	case "set-metadata":
+		return nil, lock.SetMetadata(ctx, map[string]string{"value": c.Value})
+	case "progress":
+		lock.SetProgress(c.Value)
+		return nil, nil
 	case "hand-over":
 		return nil, lock.HandOver(ctx, c.To)
 	}

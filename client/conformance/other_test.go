@@ -135,6 +135,9 @@ func (o *otherClient) useLock(do, name string, args answer) (answer, error) {
 		for _, h := range lock.GetHolders() {
 			a["owner"], a["value"] = h.GetOwner(), h.GetMetadata()["value"]
 			a["replaced"], a["failing"] = h.GetMetadata()["replaced"], typeName(h.GetMetadata()[division.FailingKey])
+			a["progress"] = h.GetMetadata()["progress"]
+			a["entries"] = float64(len(h.GetMetadata()))
+			a["metadata_revision"] = float64(h.GetMetadataRevision())
 			a["recalled"] = h.GetRecall() != nil
 			a["slots_"+h.GetOwner()] = slotList(h.GetSlots())
 			a["slot_names_"+h.GetOwner()] = strings.Join(h.GetSlotNames(), ",")
