@@ -55,7 +55,7 @@ func (e *Ended) String() string {
 }
 
 // Error says in one line what was refused and why.
-func (r *Refusal) Error() string {
+func (r *Refusal) Error() string { //nolint:gocyclo // one case for each reason
 	switch r.Reason {
 	case ReasonLeaseNotFound:
 		return fmt.Sprintf("lease %d not found", r.Lease)
@@ -141,7 +141,8 @@ func (r *Refusal) Error() string {
 	case ReasonExhausted:
 		return fmt.Sprintf("the caller has reached its policy limit on %s (%d)", r.Field, r.Limit)
 	case ReasonHoldLimit:
-		return fmt.Sprintf("the policy limits this hold to %gs, which is less than the lease's TTL: use a shorter TTL, set hold_at_most, or upgrade the client", float64(r.AtMost)/1e9)
+		return fmt.Sprintf("the policy limits this hold to %gs, which is less than the lease's TTL: use a shorter TTL, set hold_at_most, or upgrade the client",
+			float64(r.AtMost)/1e9)
 	case ReasonInvalid:
 		if r.Field == "slot" || r.Field == "slots" {
 			return r.invalidSlot()
