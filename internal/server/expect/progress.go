@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/distlock/distlock/lease/machine"
 )
+
+// reportInterval is the shortest time between two reports of a client.
+const reportInterval = 5 * time.Second
 
 // checkProgress judges the holder that has been silent for the longest.
 func (q inquiry) checkProgress() (cause, reason string) {
